@@ -163,10 +163,21 @@ impl TopicNames {
             .may(Action::Describe, AccessTarget::Topic(topic))
     }
 
-    /// With plain names: the topic of this name in their database.
+    /// With plain names: the topic of this name in their database, if that is within the user's scope.
     fn plain_topic<'s>(&self, state: &'s CatalogState, name: &str) -> Option<&'s Arc<Topic>> {
         let (namespace, database) = self.plain_database()?;
-        state.topic(namespace, database, name)
+        let topic = state.topic(namespace, database, name);
+        topic.filter(|topic| self.permissions(state).covers(AccessTarget::Topic(topic)))
+    }
+
+    /// With plain names: `name` as a full name, if the user would see such a topic and its database exists. A first use
+    /// must not create the plain topic of this name, which would take the records of the topic that is declared later.
+    pub fn in_existing_database<'n>(&self, state: &CatalogState, name: &'n str) -> Option<TopicPath<'n>> {
+        split(name).filter(|path| {
+            self.form == NameForm::Plain
+                && state.database(path.namespace, path.database).is_some()
+                && self.permissions(state).may(Action::Describe, AccessTarget::Path(*path))
+        })
     }
 
     /// The topic that the user may see, and that would have the full name `name` if no plain name came first.

@@ -90,8 +90,12 @@ impl Coordinator {
             .collect();
         if !missing.is_empty() {
             let _wait = self.live(address, |live| live.storage_waits.begin());
-            let ids: Vec<TopicId> = missing.iter().map(|topic| topic.id).collect();
-            if let Some(why) = Box::pin(self.left_behind(address, &ids)).await? {
+            let is_new = view
+                .state
+                .share_queues(address.group_scope, &address.group)
+                .next()
+                .is_none();
+            if is_new && let Some(why) = Box::pin(self.left_behind(address)).await? {
                 tracing::warn!(why = ?why.to_string(), "a share consumer is refused");
                 return Err(GroupError::NotAuthorized);
             }

@@ -185,7 +185,7 @@ async fn respond(shared: &HttpContext, client: &HttpClient, request: Request) ->
 
 /// The names from which the subjects of a user's schemas may be derived. `None` if the user may read the whole store.
 ///
-/// Teams choose the names of their topics. So a name does not count if it also means a topic that the user may not read.
+/// Teams choose the names of their topics. So a name does not count if it also means a topic that the user can't read.
 fn own_topics(state: &CatalogState, permissions: &Permissions<'_>) -> Option<HashSet<String>> {
     if permissions.may(Action::Read, AccessTarget::Store) {
         return None;

@@ -91,6 +91,12 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
         if !access.may_on_name(Action::Create, name) {
             let error = access.refused(Action::Create, name, ResponseError::TopicAuthorizationFailed);
             not_created.insert(name.clone(), error);
+        } else if access.names.in_existing_database(access.state(), name).is_some() {
+            log(
+                call,
+                name,
+                "it begins with the name of a database; declare the topic, or create it with an admin client",
+            );
         } else if let Err(why) = access.check_new(path) {
             log(call, name, &why.to_string());
             not_created.insert(name.clone(), ResponseError::TopicAuthorizationFailed);

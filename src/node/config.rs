@@ -194,8 +194,8 @@ pub struct Kafka {
     #[arg(long, value_name = "NS.DB", env = "TESSARIDB_KAFKA_DATABASE", value_parser = database)]
     pub kafka_database: Option<(String, String)>,
 
-    /// Make the default database look like a Kafka cluster: every Kafka topic name is valid in it, and other databases
-    /// are hidden. Default database: main.main.
+    /// Make the default database look like a Kafka cluster: every Kafka topic name is valid in it, and lists leave out
+    /// other databases. Default database: main.main.
     #[arg(long, env = "TESSARIDB_KAFKA_PLAIN_NAMES")]
     pub kafka_plain_names: bool,
 

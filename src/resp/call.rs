@@ -253,6 +253,12 @@ impl RespCall<'_> {
             );
             return Err(RespError::invalid(why));
         }
+        if let Some(path) = names.in_existing_database(&view, &name)
+            && names.topic(&view, &name).is_err()
+        {
+            let is_allowed = permissions.may(action, auth::AccessTarget::Path(path));
+            return is_allowed.then_some(None).ok_or_else(|| self.forbidden(action, key));
+        }
         match names.resolve(&view, Some(&permissions), action, &name) {
             Ok(topic) => Ok(Some(topic.clone())),
             Err(TopicAccessError::Name(NameError::Unknown)) => Ok(None),

@@ -55,7 +55,8 @@ fn define_topic(call: &RespCall<'_>, raw: &[u8]) -> Result<CatalogCommand, RespE
     let view = call.shared.view();
     let creator = permissions_of(&view, &call.peer.subject())?;
     let names = call.shared.config.names.for_caller(&view, &creator);
-    let path = names.parse(&view, &key.name)?;
+    let full = names.in_existing_database(&view, &key.name);
+    let path = full.map_or_else(|| names.parse(&view, &key.name), Ok)?;
     let checked = call.shared.config.names.check_new(&view, &creator, path);
     checked.map_err(|why| RespError::invalid(why.to_string()))?;
     let mut commands = Vec::new();

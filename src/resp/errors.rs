@@ -235,6 +235,6 @@ mod tests {
             "ERR it is not known whether this was done: timed out"
         );
         let surely_not = RespError::from(not_leader()).to_string();
-        assert!(surely_not.ends_with("nothing was done, try again"), "{surely_not}");
+        assert!(surely_not.ends_with("this was not done, try it again"), "{surely_not}");
     }
 }

@@ -34,7 +34,7 @@ const CLAUSES: [&str; 11] = [
 /// A script whose last statement has FOLLOW.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Follow {
-    /// The script up to the first read. FOLLOW is replaced by spaces, so that error spans still match the user's script.
+    /// The script up to the first read. FOLLOW is replaced by spaces, so that error spans still match the script.
     first: String,
     /// Where that read begins in the script.
     start: usize,

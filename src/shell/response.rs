@@ -147,8 +147,8 @@ mod tests {
                 {"id": "t:6", "value": {"value": {"key": "00"}}}
             ]}
         ]}"#;
-        let text = "0:5: { appended: datetime '2026-10-22T11:45:47.225Z', value: { headers: [{ key: 'h', value: 0x00 }], \
-            key: 0x632d3137, timestamp: NULL, value: NULL } }\n\
+        let text = "0:5: { appended: datetime '2026-10-22T11:45:47.225Z', \
+            value: { headers: [{ key: 'h', value: 0x00 }], key: 0x632d3137, timestamp: NULL, value: NULL } }\n\
             6: { value: { key: '00' } }\n\
             -- lapsed: 3\n";
         let found = JsonResponse::from_json(response).unwrap();

@@ -169,14 +169,20 @@ impl OffsetStore {
         Ok(rows.map(|row| (id(&row), row.committed.unwrap_or_default())).collect())
     }
 
-    /// The topics in which a reader has positions, if a client without a user has created them.
-    pub async fn anonymous_topics(&self, scope: ScopeKey, reader: &str) -> Result<BTreeSet<TopicId>, OffsetStoreError> {
+    /// The topics in which a reader has positions. Unless `of_any_user`, a client without a user must have made them.
+    pub async fn topics_read(
+        &self,
+        scope: ScopeKey,
+        reader: &str,
+        of_any_user: bool,
+    ) -> Result<BTreeSet<TopicId>, OffsetStoreError> {
         let query = CommittedOffsetQuery {
             reader: Some(reader.to_owned()),
             ..self.query(scope)?
         };
         let rows = self.list_committed(query).await?.into_iter();
-        let positions = rows.filter(|row| row.is_anonymous && row.committed.as_ref().is_some_and(|at| at.offset >= 0));
+        let positions = rows
+            .filter(|row| (of_any_user || row.is_anonymous) && row.committed.as_ref().is_some_and(|at| at.offset >= 0));
         Ok(positions.map(|row| TopicId(row.topic)).collect())
     }
 

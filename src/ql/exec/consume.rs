@@ -187,7 +187,7 @@ impl ScriptRun<'_> {
             Some(_) => {}
             None => groups.check_unambiguous(name, topic, permissions).await?,
         }
-        groups.check_continues(name, topic, permissions).await?;
+        groups.check_continues(name, permissions).await?;
         Ok(IdleGroup { scope, reader })
     }
 }

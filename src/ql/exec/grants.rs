@@ -21,13 +21,14 @@ impl StatementPermissions<'_> {
             .collect())
     }
 
-    /// If no database is named or selected, a short name means what it means to the Kafka clients of `user`.
+    /// A name without a database means what it means to the Kafka clients of `user`, if nothing is selected or if it is
+    /// a full name for them.
     fn as_named_by(&self, user: &str, topic: &TopicName) -> Option<TopicName> {
-        let is_open = topic.database.is_none() && self.session.namespace.is_none() && self.names.is_short(&topic.name);
-        let names = self
-            .names
-            .for_scope(self.state, self.user(user).ok().filter(|_| is_open)?.scope, None);
-        let path = names.parse(self.state, &topic.name).ok()?;
+        let is_open = topic.database.is_none() && self.names.is_short(&topic.name);
+        let scope = self.user(user).ok().filter(|_| is_open)?.scope;
+        let names = self.names.for_scope(self.state, scope, self.access.user());
+        let path = names.parse(self.state, &topic.name).ok();
+        let path = path.filter(|path| self.session.namespace.is_none() || path.topic != topic.name)?;
         Some(TopicName {
             database: Some((path.namespace.to_owned(), path.database.to_owned())),
             name: path.topic.to_owned(),

@@ -319,11 +319,10 @@ impl GroupDirectory {
         Ok(())
     }
 
-    /// Fails if the group `name` would begin `topic` anew, although its consumers have offsets under an earlier name.
+    /// Fails if the group `name` would begin anew, although its consumers have offsets under an earlier name.
     pub(super) async fn check_continues(
         &self,
         name: &str,
-        topic: &Topic,
         permissions: &StatementPermissions<'_>,
     ) -> Result<(), ErrorKind> {
         let (scope, id) = resolve(name, permissions)?;
@@ -336,15 +335,10 @@ impl GroupDirectory {
             .committed_offsets
             .of_reader(scope.key(), &reader_name(id))
             .await?;
-        if own.iter().any(|(partition, _)| partition.topic == topic.id) {
+        if !own.is_empty() {
             return Ok(());
         }
-        match self
-            .coordinator
-            .left_behind(&address, &[topic.id])
-            .await
-            .map_err(list_error)?
-        {
+        match self.coordinator.left_behind(&address).await.map_err(list_error)? {
             Some(why) => Err(ErrorKind::InvalidValue(why.to_string())),
             None => Ok(()),
         }

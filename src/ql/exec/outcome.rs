@@ -126,7 +126,7 @@ fn how_to_continue(newest: bool, rest: Option<&str>) -> &'static str {
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Note {
     /// Retention or a trim removed messages before the reader read them. Each such loss is reported only once.
-    #[display("lapsed: retention removed {passed_over} messages of partition {partition} before {consumer} read them")]
+    #[display("lapsed: {passed_over} messages of partition {partition} were deleted before {consumer} read them")]
     Lapsed {
         consumer: String,
         partition: u32,
@@ -244,7 +244,7 @@ mod tests {
             ),
             (
                 records(vec![MessagePosition(1), MessagePosition(0)], vec![note]),
-                r#"{"kind":"records","records":[{"id":"t:0:1","value":{"value":null}}],"next":[1,0],"notes":[{"kind":"lapsed","consumer":"c","partition":0,"passed_over":2,"message":"lapsed: retention removed 2 messages of partition 0 before c read them"}]}"#,
+                r#"{"kind":"records","records":[{"id":"t:0:1","value":{"value":null}}],"next":[1,0],"notes":[{"kind":"lapsed","consumer":"c","partition":0,"passed_over":2,"message":"lapsed: 2 messages of partition 0 were deleted before c read them"}]}"#,
             ),
         ] {
             assert_eq!(serde_json::to_string(&outcome).unwrap(), json);

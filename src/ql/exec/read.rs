@@ -157,10 +157,7 @@ impl MessageReader {
                 .boxed()
                 .await?;
             let name = group_name(consumer);
-            self.groups
-                .check_continues(name, topic, work.permissions)
-                .boxed()
-                .await?;
+            self.groups.check_continues(name, work.permissions).boxed().await?;
         }
         self.groups.check_movable(&reader, group_scope).await?;
         for _ in 0..MAX_MOVE_RETRIES {
@@ -234,7 +231,7 @@ impl MessageReader {
 }
 
 impl TopicRead<'_> {
-    /// Creates the scan for this READ. `start` has the first offset to read in each partition, or `None` for the oldest.
+    /// Creates the scan for this READ. `start` has the first offset in each partition, or `None` for the oldest.
     fn scan(&self, start: Vec<Option<Offset>>) -> Scan {
         let limit = self.read.max_messages().unwrap_or(DEFAULT_LIMIT);
         let filter = self.read.filter.as_ref();

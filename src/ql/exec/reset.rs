@@ -85,7 +85,7 @@ async fn reset_once(
             .get(&id)
             .and_then(|old| metadata_after_reset(&old.metadata))
         {
-            commit.metadata = metadata.into();
+            commit.metadata = metadata;
         }
         changes.push(ReaderChange::Set(id, commit));
     }

@@ -83,11 +83,24 @@ fn check_names_the_commands_that_grant_what_is_missing() {
 fn a_grant_keeps_the_dots_of_a_plain_name() {
     let node = node_with(&["--kafka-plain-names", "--kafka-database", "shop.orders"]);
     let own_in_database = |script: &str| own(&node, &format!("USE NAMESPACE shop DATABASE orders; {script}"));
+    own_in_database("DROP TOPIC payments; DROP TOPIC dead");
     own_in_database("DEFINE TOPIC `shop.orders.payments`; DEFINE TOPIC `shop.orders.dead`");
     let connector = connector(&node);
     grants(&connector.run("check", &[], "").out)
         .into_iter()
         .for_each(own_in_database);
+    let output = connector.run("check", &[], "");
+    assert_eq!(output.status, Some(0), "{}{}", output.out, output.errors);
+}
+
+#[test]
+fn with_plain_names_a_printed_grant_reaches_a_topic_by_its_full_name() {
+    let node = node_with(&["--kafka-plain-names"]);
+    own(&node, "DEFINE TOPIC plain");
+    let connector = connector(&node);
+    for grant in grants(&connector.run("check", &[], "").out) {
+        own(&node, grant);
+    }
     let output = connector.run("check", &[], "");
     assert_eq!(output.status, Some(0), "{}{}", output.out, output.errors);
 }

@@ -76,7 +76,7 @@ fn each_listed_name_means_its_own_topic() {
     let node = Process::start(&["--kafka-plain-names"]);
     assert_refused(&node, "group delete g", "does not exist");
     assert_refused(&node, "topic create x -r 3", "ALTER NAMESPACE");
-    for name in ["x", "com.example.orders", "`main.main.x`", "2026.a.b.c", "from"] {
+    for name in ["x", "com.example.orders", "`main.main.y`", "2026.a.b.c", "from"] {
         result(&node, &format!("topic create {name}"));
     }
     for topic in result(&node, "topic list").as_array().unwrap() {

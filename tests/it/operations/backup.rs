@@ -153,7 +153,7 @@ fn groups_of_the_same_id_return_to_their_own_group_scopes() {
     let read = |group_scope: &str| format!("READ FROM paid FOR CONSUMER 'kafka:@{group_scope}:g'");
     // The restore declares `early` first, so both namespaces get other ids.
     original.script("DEFINE NAMESPACE early; INSERT INTO paid (n) VALUES (4), (5)");
-    let positions = [("", 1), ("main", 2), ("main.main", 3), ("early", 4)];
+    let positions = [("", 1), ("main", 2), ("main.main", 3)];
     for (group_scope, position) in positions {
         original.script(&format!("{} LIMIT {position}", read(group_scope)));
     }

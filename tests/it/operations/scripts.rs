@@ -42,7 +42,8 @@ fn a_failure_after_a_write_never_invites_a_retry() {
     let mut cluster = Cluster::form_with_arguments(3, &["--lease-ms", "1200"]);
     cluster.anywhere(
         &[0],
-        "DEFINE NAMESPACE lone REPLICATION NONE; USE NAMESPACE lone; DEFINE DATABASE d; DEFINE TOPIC lone.d.t PARTITIONS 6",
+        "DEFINE NAMESPACE lone REPLICATION NONE; USE NAMESPACE lone; DEFINE DATABASE d;
+         DEFINE TOPIC lone.d.t PARTITIONS 6",
     );
     let info = "INFO FOR TOPIC lone.d.t";
     cluster.until_value("all partitions have leaders", &[0], info, TopicInfo::is_led);

@@ -110,14 +110,14 @@ fn a_statement_may_span_lines_and_ctrl_c_drops_it() {
     shell.see("The statement above is not finished: a semicolon ends it, Ctrl-C drops it.");
     shell.see("-> ");
     shell.enter("STORE;");
-    shell.see("namespaces | shop\n");
+    shell.see(" | shop\n");
     shell.see("\n> ");
     shell.enter("CREATE shop.orders.payments = { text: 'it");
     shell.see("'> ");
     shell.press(CTRL_C);
     shell.see("\n> ");
     shell.enter("INFO FOR STORE;");
-    shell.see("namespaces | shop\n");
+    shell.see(" | shop\n");
     shell.see("\n> ");
     shell.enter("\\q");
     assert_eq!(shell.ended(), Some(0));
@@ -186,7 +186,7 @@ fn follow_shows_new_messages_until_ctrl_c() {
     shell.press(CTRL_C);
     shell.see("\n> ");
     shell.enter("INFO FOR STORE;");
-    shell.see("namespaces | shop\n");
+    shell.see(" | shop\n");
     shell.see("\n> ");
     shell.enter("\\q");
     assert_eq!(shell.ended(), Some(0));

@@ -70,7 +70,11 @@ fn deleted_messages_leave_the_window() {
     node.script("NACK jobs FOR CONSUMER 'g' AT 1, 2");
     assert_eq!(Wire::connect(node.resp).ask(&["XTRIM", "jobs", "MAXLEN", "1"]), ":4");
     assert_says(&node, "INFO FOR QUEUES", "waiting: 1");
-    assert_eq!(take(&node, "WAIT 30s"), [(5, 1)]);
+    let read = node.script("READ FROM jobs FOR CONSUMER 'g' WAIT 30s");
+    assert!(
+        read.contains("position: 5") && read.contains("lapsed: 2 messages"),
+        "{read}"
+    );
 }
 
 /// KAFKA-20742.

@@ -31,8 +31,8 @@ fn translate(urls: &str, mut own: BTreeMap<String, String>, sasl: Option<String>
         let mut url = Url::parse(url).map_err(|e| format!("{PREFIX}url: {e}"))?;
         if !url.username().is_empty() {
             let credentials = format!("{}:{}", url.username(), url.password().unwrap_or_default());
-            in_url.get_or_insert(percent_decode_str(&credentials).decode_utf8_lossy().into_owned());
-            let _ = url.set_username("").and(url.set_password(None));
+            in_url.get_or_insert_with(|| percent_decode_str(&credentials).decode_utf8_lossy().into_owned());
+            let _ = url.set_username("").and_then(|()| url.set_password(None));
         }
         servers.push(url.to_string());
     }

@@ -21,7 +21,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use partition_log::Offset;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use storage::ids::{PartitionId, TopicId};
 use uuid::Uuid;
 
@@ -316,10 +316,9 @@ async fn read(
         return Ok(all_offsets(&access, committed_offsets));
     };
     let find = |t: &OffsetFetchRequestTopics| requested_topic(call, &access, Action::Describe, &t.name, t.topic_id);
-    let known: BTreeSet<TopicId> = committed_offsets.keys().map(|id| id.topic).collect();
-    let unread = requested.iter().filter_map(|topic| Some(find(topic).ok()?.id));
-    let unread: Vec<_> = unread.filter(|id| !known.contains(id)).collect();
-    if let Some(why) = call.shared.groups.left_behind(&address, &unread).await.map_err(error)? {
+    if committed_offsets.is_empty()
+        && let Some(why) = call.shared.groups.left_behind(&address).await.map_err(error)?
+    {
         return Err(access.refused(Action::Read, &why.to_string(), ResponseError::GroupAuthorizationFailed));
     }
     // Reserve memory for the committed metadata once for each mention of a partition. A request can name a partition

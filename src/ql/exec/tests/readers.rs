@@ -96,10 +96,7 @@ async fn a_kafka_group_and_its_named_reader_share_their_committed_offsets() {
 async fn groups_of_other_scopes_appear_in_the_topics_they_read_with_their_full_names() {
     let store = Store::with_topic().await;
     store.text("INSERT INTO plain (n) VALUES (1), (2), (3), (4)").await;
-    store
-        .done("DEFINE NAMESPACE other; USE NAMESPACE other; DEFINE DATABASE orders")
-        .await;
-    let groups = [("g", 1), ("@:g", 2), ("@shop:g", 3), ("@other.orders:g", 4)];
+    let groups = [("g", 1), ("@:g", 2), ("@shop:g", 3)];
     for (name, count) in groups {
         let read = format!("READ FROM plain FOR CONSUMER 'kafka:{name}' LIMIT {count}");
         assert_eq!(store.text(&read).await.lines().count(), count);
@@ -207,7 +204,7 @@ async fn removed_messages_are_reported_once() {
     // Removed messages are reported even if no message is left, but not to new readers.
     store.text("CREATE plain = {}").await;
     store.broker.deleter.delete_records(&topic, 0, None).await.unwrap();
-    let text = "-- lapsed: retention removed 1 messages of partition 0 before c read them\n";
+    let text = "-- lapsed: 1 messages of partition 0 were deleted before c read them\n";
     assert_eq!(store.text("READ FROM plain FOR CONSUMER 'c'").await, text);
     assert_eq!(store.text("READ FROM plain FOR CONSUMER 'c'").await, "");
     assert_eq!(

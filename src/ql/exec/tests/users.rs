@@ -128,7 +128,7 @@ async fn info_shows_users_as_declared() {
         'shop', role: 'viewer' }";
     let in_full = bob.replace(
         "name:",
-        "may: ['read all topics in shop', 'consume in the groups that no grant closes in shop', \
+        "may: ['read all topics in shop', 'see all groups in shop', \
          'read ON shop.orders.orders', 'read ON shop.orders.plain'], name:",
     );
     let root = "{ name: 'root', role: 'owner' }";
@@ -339,7 +339,10 @@ async fn granted_users_see_only_their_topics() {
     for (script, refusal) in [
         (
             "READ FROM plain FOR CONSUMER 'c'",
-            not_granted(Action::Read, "the group c"),
+            not_granted(
+                Action::Read,
+                "the group c; an owner can run GRANT read ON GROUP 'c' TO ada",
+            ),
         ),
         ("CREATE plain = {}", not_granted(Action::Write, "plain")),
         ("CREATE orders = {}", not_granted(Action::Write, "orders")),

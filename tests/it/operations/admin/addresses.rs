@@ -62,6 +62,7 @@ fn an_error_has_its_details_in_fields() {
         "reason": "unknown_partition",
         "message": "the partition 1 of t does not exist",
         "record": 2,
+        "statement": 0,
         "span": { "start": 0, "end": 37 },
     });
     assert_eq!(error("PRODUCE INTO t [{}, { partition: 1 }]"), expected);

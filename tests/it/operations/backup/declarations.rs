@@ -52,15 +52,23 @@ fn a_restore_does_not_change_the_settings_of_a_living_group() {
 #[test]
 fn the_response_names_the_groups_and_queues_that_differ() {
     let bucket = DirectoryBucket::new();
-    let node = bucket.node();
-    node.script("DEFINE NAMESPACE gone; READ FROM paid FOR CONSUMER 'kafka:@gone:g' LIMIT 1; DEFINE TOPIC dead");
+    let mut node = bucket.node();
+    node.script("DEFINE TOPIC dead; DEFINE NAMESPACE gone; USE NAMESPACE gone; DEFINE DATABASE db");
+    // Only the groups of a default database get offsets in other databases.
+    node.terminate();
+    node.add_argument("--kafka-database=gone.db");
+    node.restart();
+    node.script("READ FROM main.main.paid FOR CONSUMER 'kafka:g' LIMIT 1");
+    node.terminate();
+    node.remove_argument("--kafka-database=gone.db");
+    node.restart();
     node.script("DEFINE GROUP 'q' ON TOPIC paid ACK DEADLINE 1h DELIVERIES 1 DEAD LETTER TO dead");
     let point = save(&node);
-    node.script("DROP TOPIC paid; DROP TOPIC dead; DROP NAMESPACE gone");
+    node.script("DROP TOPIC paid; DROP TOPIC dead; USE NAMESPACE gone; DROP DATABASE db; DROP NAMESPACE gone");
     assert_names(
         &node.script(&format!("RESTORE TOPIC paid AT {point}")),
         &[
-            "the group @gone:g is not restored",
+            "the group @gone.db:g is not restored",
             "main.main.dead of q does not exist",
             "the queue q on main.main.paid restarts",
         ],

@@ -13,6 +13,16 @@ const TOPIC: &str = "shop.db.t";
 const TOPIC_FORBIDDEN: i16 = 29;
 const GROUP_FORBIDDEN: i16 = 30;
 
+/// Asks for a topic like a producer, and returns the error code.
+fn first_use(wire: &mut Wire, name: &str) -> i16 {
+    let asked = metadata_request::MetadataRequestTopic::default().with_name(Some(topic(name)));
+    let request = MetadataRequest::default()
+        .with_topics(Some(vec![asked]))
+        .with_allow_auto_topic_creation(true);
+    let response: MetadataResponse = wire.call(ApiKey::Metadata, 12, &request);
+    response.topics[0].error_code
+}
+
 fn listed_topics(wire: &mut Wire) -> Vec<String> {
     let all: MetadataResponse = wire.call(ApiKey::Metadata, 12, &MetadataRequest::default().with_topics(None));
     let names = all.topics.into_iter().filter_map(|topic| topic.name);
@@ -89,14 +99,7 @@ fn nothing_creates_a_topic_that_would_hide_another() {
     store.own("DEFINE TOPIC plain; GRANT all ON PREFIX '' IN main.main TO blind");
     let mut blind = store.wire("blind");
     assert_eq!(create_topic(&mut blind, TOPIC), 17);
-    let names = Some(vec![
-        metadata_request::MetadataRequestTopic::default().with_name(Some(topic(TOPIC))),
-    ]);
-    let first_use = MetadataRequest::default()
-        .with_topics(names)
-        .with_allow_auto_topic_creation(true);
-    let response: MetadataResponse = blind.call(ApiKey::Metadata, 12, &first_use);
-    assert_eq!(response.topics[0].error_code, TOPIC_FORBIDDEN);
+    assert_eq!(first_use(&mut blind, TOPIC), TOPIC_FORBIDDEN);
     let reply = store.try_redis("blind").unwrap().run("XADD shop.db.t * a 1");
     assert!(reply.contains("full name of another topic"), "{reply}");
     for name in ["main.main.`shop.db.t`", "shop.other.`shop.db.t`"] {
@@ -140,6 +143,7 @@ fn a_consumer_that_gets_a_user_is_refused_until_its_offsets_are_copied() {
         "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE db; USE shop.db; DEFINE TOPIC t; DEFINE TOPIC u",
     );
     assert_eq!(offset_commit(&mut Wire::connect(node.kafka), "billing", TOPIC), 0);
+    assert_eq!(offset_commit(&mut Wire::connect(node.kafka), "wide", "shop.db.u"), 0);
     ShareWorker::join(Wire::connect(node.kafka), &[TOPIC]);
     node.script(&format!("DEFINE USER root ROLE owner PASSWORD '{PASSWORD}'"));
     let store = SharedStore { node };
@@ -155,17 +159,16 @@ fn a_consumer_that_gets_a_user_is_refused_until_its_offsets_are_copied() {
         .with_subscribed_topic_names(Some(vec![topic(TOPIC)]));
     let response: ShareGroupHeartbeatResponse = app.call(ApiKey::ShareGroupHeartbeat, 1, &share);
     assert_eq!(response.error_code, GROUP_FORBIDDEN);
-    assert_eq!(
-        [
-            offset_fetch(&mut app, "billing", "shop.db.u"),
-            offset_fetch(&mut app, "new", TOPIC)
-        ],
-        [0, 0]
-    );
+    assert_eq!(offset_fetch(&mut app, "new", TOPIC), 0);
 
     store.own(remedy);
     assert_eq!(offset_fetch(&mut app, "billing", TOPIC), 0);
     assert_eq!(committed_topics(&mut app, "billing"), [TOPIC]);
+
+    // A group that has begun is not stopped by what the old group has in another topic.
+    assert_eq!(offset_fetch(&mut app, "wide", TOPIC), GROUP_FORBIDDEN);
+    store.own("RESET NEW GROUP '@shop.db:wide' ON shop.db.t TO LATEST");
+    assert_eq!(offset_fetch(&mut app, "wide", "shop.db.u"), 0);
 }
 
 #[test]
@@ -186,4 +189,49 @@ fn a_teams_group_gets_no_offset_in_another_database() {
         assert_eq!(store.try_as("root", &script).0, 400, "{script}");
     }
     assert_eq!(delete_group(&mut team, "g"), 0);
+}
+
+#[test]
+fn a_group_that_plain_names_have_moved_is_refused_until_its_offsets_are_copied() {
+    let mut store = SharedStore::start(&[]);
+    assert_eq!(offset_commit(&mut store.wire("root"), "g", TOPIC), 0);
+    store.node.terminate();
+    store.node.add_argument("--kafka-plain-names");
+    store.node.restart();
+    store.own("DEFINE TOPIC plain");
+    let mut root = store.wire("root");
+    until("the consumer is refused", || {
+        offset_fetch(&mut root, "g", TOPIC) == GROUP_FORBIDDEN
+    });
+    store.own("COPY GROUP '@:g' TO '@main.main:g'");
+    assert_eq!(committed_topics(&mut root, "g"), [TOPIC]);
+}
+
+#[test]
+fn a_first_use_creates_no_plain_topic_under_a_name_in_an_existing_database() {
+    let store = SharedStore::start(QUICKSTART);
+    let mut root = store.wire("root");
+    assert_eq!(first_use(&mut root, "shop.db.late"), 3);
+    store.own("DEFINE TOPIC shop.db.late");
+    until("the topic takes records", || produce(&mut root, "shop.db.late") == 0);
+    store.try_redis("root").unwrap().run("XADD shop.db.stream * a 1");
+    for name in ["shop.db.late", "shop.db.stream"] {
+        assert!(
+            store.own(&format!("READ FROM {name}")).contains("position: 1"),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_plain_topic_outside_a_users_scope_hides_nothing_from_that_user() {
+    let store = SharedStore::start(PLAIN);
+    store.own("DEFINE TOPIC `shop.db.p`; DEFINE TOPIC shop.db.p");
+    assert_eq!(
+        fetch(
+            &mut store.user("department", "ON NAMESPACE shop ROLE viewer"),
+            "shop.db.p"
+        ),
+        0
+    );
 }
