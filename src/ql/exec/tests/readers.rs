@@ -114,7 +114,7 @@ async fn groups_of_other_scopes_appear_in_the_topics_they_read_with_their_full_n
     let outcomes = store.run_as(ada, "INFO FOR TOPIC shop.orders.plain").await.unwrap();
     let reported = outcomes[0].to_string();
     let seen = groups.map(|(name, _)| reported.contains(&format!("'kafka:{name}'")));
-    assert_eq!(seen, [true, false, true, false], "{reported}");
+    assert_eq!(seen, [true, false, true], "{reported}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
