@@ -137,7 +137,7 @@ impl DeadLetters {
             key: record.key.clone(),
             value: record.value.clone(),
             headers: [&record.headers[..], &origin, &details].concat(),
-            partition: None,
+            partition: partition_for(record.key.as_ref()),
             // Use the current time. With an old record's timestamp, retention would delete the dead letter at once.
             timestamp: None,
         };
@@ -155,7 +155,8 @@ impl DeadLetters {
         details: &[Header],
     ) -> Result<(), PublishError> {
         origin.push(header(REFERENCE_HEADER, record.digest()));
-        let reference = |key, details: &[Header]| OutgoingRecord {
+        let reference = |key: Option<Bytes>, details: &[Header]| OutgoingRecord {
+            partition: partition_for(key.as_ref()),
             key,
             value: Some(Bytes::from_static(REFERENCE_VALUE)),
             headers: [&origin, details].concat(),
@@ -211,6 +212,11 @@ impl DeadLetters {
         }
         headers
     }
+}
+
+/// Dead letters without a key all go to the first partition, so that a redrive finds them in order.
+fn partition_for(key: Option<&Bytes>) -> Option<i32> {
+    key.is_none().then_some(0)
 }
 
 /// A header whose value is text.

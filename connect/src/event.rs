@@ -57,7 +57,7 @@ impl Event {
             utf8_percent_encode(&origin.cluster, ESCAPED),
             record.topic
         );
-        let subject = key.and_then(|key| attribute(&subject(key)));
+        let subject = key.and_then(subject);
         let schema = value.as_ref().and_then(|v| v.schema.clone());
         let body = Body {
             specversion: "1.0",
@@ -117,9 +117,9 @@ pub fn id(record: &Record) -> String {
 }
 
 /// Converts a decoded key into the text of the event's `subject`.
-pub(crate) fn subject(key: &JsonText) -> String {
+pub(crate) fn subject(key: &JsonText) -> Option<String> {
     let text = Binary::from_json(key.get()).map_or_else(|| serde_json::from_str(key.get()), |binary| Ok(binary.base64));
-    text.unwrap_or_else(|_| key.get().to_owned())
+    attribute(&text.unwrap_or_else(|_| key.get().to_owned()))
 }
 
 /// Escapes `text` for an event attribute. `None` if it is empty. Control characters and noncharacters are

@@ -265,9 +265,7 @@ impl Redrive<'_> {
     fn key(&self, record: &Record) -> Option<String> {
         let bytes = record.key.as_ref()?;
         let decoded = Handle::current().block_on(self.deliveries.work.decoder.fetch_and_decode(record, Part::Key));
-        Some(event::subject(
-            &decoded.map_or_else(|| text_or_binary(bytes), |key| key.json),
-        ))
+        event::subject(&decoded.map_or_else(|| text_or_binary(bytes), |key| key.json))
     }
 
     /// Delivers the records, and commits meanwhile. Returns only when no delivery is in flight.

@@ -393,6 +393,13 @@ impl Dispatcher {
                 return self.give_up(item, Stage::Deliver);
             }
         }
+        if !is_outage && !item.is_suspect && item.attempts == self.environment.retry.attempts {
+            tracing::warn!(
+                id = ?crate::event::id(&item.record),
+                error = ?failure.reason,
+                "a record keeps failing, and those behind it wait: no other record shows whether the handler works"
+            );
+        }
         self.retry(vec![item], failure.retry_after);
     }
 

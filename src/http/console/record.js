@@ -13,7 +13,10 @@ export function json(value) {
   if (typeof value === "bigint" || value instanceof Number) return String(value);
   if (Array.isArray(value)) return `[${value.map(json)}]`;
   if (value === null || typeof value !== "object") return JSON.stringify(value) ?? "null";
-  return `{${Object.entries(value).map(([name, one]) => `${JSON.stringify(name)}:${json(one)}`)}}`;
+  const names = Object.keys(value);
+  // The store sorts the fields by name, but JavaScript puts integers first.
+  if (/^\d+$/.test(names[0])) names.sort();
+  return `{${names.map((name) => `${JSON.stringify(name)}:${json(value[name])}`)}}`;
 }
 
 function isJson({ text = "" }) {
@@ -31,6 +34,9 @@ const isBytes = (one) => one === null || (typeof one === "string" && one.length 
 /** Whether this is how the store shows the record of a Kafka client. */
 function isRecord(value) {
   if (Object.keys(value).sort().join() !== "headers,key,timestamp,value") return false;
+  // A timestamp is a number only if it is too far away for a date.
+  const time = value.timestamp;
+  if (!(time === null || /^\d+-\d\d-\d\dT[\d:.]+Z$/.test(time) || Math.abs(Number(time)) > 6e13)) return false;
   const isHeader = (one) => typeof one?.key === "string" && isBytes(one.value);
   return isBytes(value.key) && isBytes(value.value) && Array.isArray(value.headers) && value.headers.every(isHeader);
 }

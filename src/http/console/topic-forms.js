@@ -80,7 +80,7 @@ export function alterTopic(topic, info, done) {
         value: String(info.partitions),
         hint: "Can only grow. Later messages of a key may then go to another partition." },
       { name: "compact", label: "Store", options: KEEP, value: info.compact ? "on" : "",
-        hint: "Compaction deletes older messages of each key, and all messages without a key." },
+        hint: "Compaction deletes older messages of each key. Messages without a key stay." },
       { name: "retain", label: "Keep messages for", value: info.retain ?? "", placeholder: "forever",
         parse: retention },
       { name: "retain_bytes", label: "Keep at most, in each partition", parse: size, hint: "A size such as 10 GB.",

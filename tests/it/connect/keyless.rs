@@ -1,6 +1,8 @@
 //! Records without a key.
 
 use super::{Broker, Connector, Reply, Run};
+use harness::wait::until;
+use rdkafka::Message;
 use rdkafka::message::OwnedHeaders;
 
 /// A topic whose records have no key, and count from 0.
@@ -48,4 +50,26 @@ fn keyless_records_that_0_3_left_unfinished_are_delivered_and_no_others() {
     let _connector = Connector::start(&broker, "keyless", &file(&topic, "", &run));
     run.accepted(4);
     assert_eq!(run.book().by_key["null"], [1, 3, 4, 6]);
+}
+
+#[test]
+fn keyless_dead_letters_share_a_partition_and_a_record_that_holds_up_the_others_is_logged() {
+    let broker = Broker::start();
+    let topic = keyless(&broker, 5);
+    let dead = broker.topic("keyless_dead", 50);
+    let run = Run::judging(|event| match event["data"]["value"].as_u64() {
+        Some(3) => Reply::Status(500),
+        _ => Reply::Status(422),
+    });
+    let connector = Connector::start(&broker, "keyless", &super::trouble::file(&topic, &run.url, &dead));
+    until("the log names the record", || {
+        connector.log().contains("a record keeps failing")
+    });
+    let dead_letters = broker.read(&dead, 3);
+    let found = Vec::from_iter(
+        dead_letters
+            .iter()
+            .map(|one| (one.partition(), one.payload().expect("a value"))),
+    );
+    assert_eq!(found, [(0, &b"0"[..]), (0, b"1"), (0, b"2")]);
 }
