@@ -148,6 +148,7 @@ impl<'r> QueueRead<'r> {
                 is_too_small: false,
             };
             let mut failure = None;
+            let earlier_notes = notes.len();
             for (target, result) in self.targets.iter().zip(results) {
                 let lapsed = result.as_ref().ok().and_then(|acquired| acquired.lapsed);
                 notes.extend(lapsed.map(|count| Note::Lapsed {
@@ -176,6 +177,8 @@ impl<'r> QueueRead<'r> {
                 }
                 Some(error) if retry.wait_for_retry(&error).await => continue,
                 Some(error) => return Err(error),
+                // The acquisition has only passed deleted messages, and others may wait behind them.
+                None if records.is_empty() && notes.len() > earlier_notes => continue,
                 None => {}
             }
             notes.extend(self.note(records.len(), cut));
