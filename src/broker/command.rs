@@ -86,7 +86,10 @@ impl RangeCommand {
         match self {
             Self::ChangeOffsets { changes, .. } if changes.iter().any(is_verbatim_commit) => VERBATIM_COMMITS_VERSION,
             Self::SplitOff { voters, .. } if voters.is_empty() => DISCARD_VERSION,
-            Self::Window(command) if matches!(&command.change.kind, Some(WindowChange::Acquire(taken)) if taken.counts_lapsed()) => {
+            Self::Window(command)
+                if let Some(WindowChange::Acquire(taken)) = &command.change.kind
+                    && taken.counts_lapsed() =>
+            {
                 LAPSED_VERSION
             }
             Self::Append(_)
