@@ -9,6 +9,7 @@ mod backup;
 mod cleanup;
 mod command;
 mod error;
+mod gaps;
 mod grants;
 mod group_settings;
 pub mod identifier;
@@ -34,6 +35,7 @@ pub use command::{
     CatalogCommand, CatalogReply, CatalogResult, Requester, ScopeName, TopicChange, TopicSpec, UserChange, UserRef,
 };
 pub use error::{CatalogError, ObjectKind};
+pub use gaps::{GAPS_VERSION, Gaps};
 pub use grants::{Grant, Grants, Operation, Resource, ResourceKind};
 pub use group_settings::{GroupSetting, GroupSettings, SettingValue};
 pub use member::{

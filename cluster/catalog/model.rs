@@ -92,6 +92,9 @@ pub struct Topic {
     /// Set if this topic reuses the name of a recently dropped topic. Kafka clients address topics by name, so clients
     /// of the dropped topic may continue with this topic without noticing the change.
     pub previous: Option<PreviousTopic>,
+    /// Where the partitions continue whose records were given up.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub gaps: crate::Gaps,
     /// Set while a restore fills the topic. The topic's name is taken, but the topic can be found only by [`Self::id`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_restoring: bool,

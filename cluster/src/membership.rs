@@ -50,6 +50,7 @@ mod status;
 mod steps;
 
 pub use departures::{check_roles, drop_command};
+pub use discovery::address_command;
 pub use fault_tolerance::ranges_at_risk;
 pub use identity::{Addresses, Identity, has_declarations};
 pub use in_sync::NotInSync;

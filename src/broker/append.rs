@@ -5,6 +5,7 @@ use super::ranges::{Ranges, not_leader};
 use super::{AppendBatch, AppendError, Appended, BrokerParts, StorageUse};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use cluster::catalog::Topic;
 use cluster::raft::ProposeError;
 use metrics::{BrokerMetrics, InProgress, Timer};
 use proto::TopicOwner;
@@ -55,7 +56,7 @@ struct ResultSlot {
 }
 
 impl RangeAppend {
-    fn push(&mut self, index: u32, batch: AppendBatch, append_ms: i64, min_in_sync: u32, owner: Option<TopicOwner>) {
+    fn push(&mut self, index: u32, batch: AppendBatch, append_ms: i64, min_in_sync: u32, topic: Option<&Topic>) {
         self.slots.push(ResultSlot {
             index,
             log_append_time: batch.log_append_time,
@@ -71,7 +72,13 @@ impl RangeAppend {
             has_separate_header: restamped.is_some(),
             resumes: batch.resumes,
             min_in_sync,
-            owner,
+            owner: topic.map(|topic| TopicOwner {
+                namespace: topic.namespace.0,
+                database: topic.database.0,
+            }),
+            first_offset: topic
+                .map(|topic| topic.gaps.first_offset(batch.partition.index))
+                .filter(|first| *first > 0),
         });
         match restamped {
             Some(Restamped { head, rest }) => self.parts.extend([Bytes::copy_from_slice(&head), rest]),
@@ -202,11 +209,7 @@ impl Appender {
                     groups.len() - 1
                 }
             };
-            let owner = topic.map(|topic| TopicOwner {
-                namespace: topic.namespace.0,
-                database: topic.database.0,
-            });
-            groups[at].push(index as u32, batch, append_ms, min_in_sync, owner);
+            groups[at].push(index as u32, batch, append_ms, min_in_sync, topic.map(Arc::as_ref));
         }
         groups
     }

@@ -5,7 +5,7 @@ use crate::committed_offsets::VERBATIM_COMMITS_VERSION;
 use crate::dropped_topics::{SPANS_VERSION, TopicSpan};
 use crate::queues::{WindowChange, WindowCommand};
 use bytes::Bytes;
-use cluster::catalog::{Account, ScopeKey};
+use cluster::catalog::{Account, GAPS_VERSION, ScopeKey};
 use partition_log::Offset;
 use prost::Message;
 use proto::batch_verdict::Outcome;
@@ -85,6 +85,7 @@ impl RangeCommand {
     pub(super) fn store_version(&self) -> u32 {
         match self {
             Self::ChangeOffsets { changes, .. } if changes.iter().any(is_verbatim_commit) => VERBATIM_COMMITS_VERSION,
+            Self::Append(append) if append.items.iter().any(|item| item.first_offset.is_some()) => GAPS_VERSION,
             Self::SplitOff { voters, .. } if voters.is_empty() => DISCARD_VERSION,
             Self::Window(command)
                 if let Some(WindowChange::Acquire(taken)) = &command.change.kind

@@ -2,11 +2,11 @@
 
 use super::declare::Declarations;
 use super::ranges::Ranges;
-use super::{AccessError, DeleteError, OffsetQuery, OffsetStore, OffsetStoreError, ReaderChange};
+use super::{AccessError, DeleteError, OffsetQuery};
 use crate::reads::queries::Queries;
 use cluster::catalog::{
-    Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply, CatalogState, MemberCommand, Requester, Scope,
-    ScopeKey, Topic,
+    Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply, GAPS_VERSION, MemberCommand, Requester, Scope,
+    Topic,
 };
 use cluster::liveness::LivenessState;
 use futures::future::join_all;
@@ -26,7 +26,6 @@ pub struct Deleter {
     pub(super) ranges: Arc<Ranges>,
     pub(super) queries: Queries,
     pub(super) declarations: Arc<Declarations>,
-    pub(super) committed_offsets: Arc<OffsetStore>,
 }
 
 impl Deleter {
@@ -59,6 +58,7 @@ impl Deleter {
         let range = self.ranges.current(partition).ok_or(AccessError::NotLeader)?;
         let (entry, log_starts) = self.ranges.trim(range, vec![(partition, to)]).await?;
         let log_start = log_starts[0].ok_or(AccessError::NotLeader)?;
+        let log_start = log_start.max(self.ranges.first_offset(partition));
         let follower_reads = &self.queries.follower_reads;
         Box::pin(follower_reads.announce_deletion(range, entry, partition, log_start)).await;
         Ok(log_start)
@@ -92,41 +92,25 @@ impl Deleter {
     }
 
     /// The command that gives up the records and committed offsets of `ranges`, to be passed to
-    /// [`Declarations::declare`]. First waits a few seconds for the ranges to elect leaders. Then moves all readers of
-    /// their partitions to offset 0, where these will continue. The readers would otherwise skip new records.
+    /// [`Declarations::declare`]. Changes nothing. Waits a few seconds for the ranges to elect leaders.
     ///
     /// # Errors
-    /// One of the ranges does not exist, works or has a running replica, the readers can't be moved, or the store
-    /// version is below 3.
-    pub async fn give_up_command(&self, ranges: &[RangeId]) -> Result<CatalogCommand, CatalogError> {
-        if !self.catalog.view().has_recovery_commands() {
-            let why = "GIVE UP RANGE needs store version 3. Upgrade or drop all members, and release the version";
+    /// One of the ranges does not exist, works or has a running replica, or the store version is too low.
+    pub async fn give_up_command(&self, ranges: &BTreeSet<RangeId>) -> Result<CatalogCommand, CatalogError> {
+        let catalog = self.catalog.view();
+        if catalog.store_version() < GAPS_VERSION {
+            let why = "GIVE UP RANGE needs store version 4. Upgrade or drop all members, and release the version";
             return Err(CatalogError::InvalidValue(why.into()));
         }
-        self.check_lost(ranges).await?;
-        let catalog = self.catalog.view();
-        // The lost ranges report no term, but an earlier give-up may have raised theirs above all others.
-        let min_term = self.ranges.highest_term().max(catalog.highest_min_term()) + SKIPPED_TERMS;
-        let give_up = |&range: &RangeId| CatalogCommand::Member(MemberCommand::GiveUpRange { range, min_term });
-        let command = CatalogCommand::Batch(ranges.iter().map(give_up).collect());
-        // Try the command on a copy, so that a statement which the catalog refuses moves no reader.
-        CatalogState::clone(&catalog).apply(command.clone())?;
-        let rewinds = self.find_rewinds(ranges).await.map_err(|error| {
-            CatalogError::InvalidValue(format!(
-                "nothing was given up, because the groups that read these ranges can't be reset: {error}. Start their \
-                 members, or give up their range in the same statement"
-            ))
-        })?;
-        for (scope, reader, change) in rewinds {
-            let rewound = self.committed_offsets.change(scope, &reader, vec![change]).await;
-            rewound.map_err(|error| {
-                CatalogError::InvalidValue(format!(
-                    "no range was given up, but some of their groups may be at offset 0 already: {error}. Repeat the \
-                     statement"
-                ))
-            })?;
+        let remaining = Vec::from_iter(ranges.iter().copied().filter(|range| !catalog.was_given_up(*range)));
+        for range in &remaining {
+            catalog.find_range(*range)?;
         }
-        Ok(command)
+        self.check_lost(&remaining).await?;
+        // The lost ranges report no term, but an earlier give-up may have raised theirs above all others.
+        let min_term = self.ranges.highest_term().max(self.catalog.view().highest_min_term()) + SKIPPED_TERMS;
+        let give_up = |range| CatalogCommand::Member(MemberCommand::GiveUpRange { range, min_term });
+        Ok(CatalogCommand::Batch(remaining.into_iter().map(give_up).collect()))
     }
 
     /// Fails if one of the ranges has a leader, or a running member could continue it.
@@ -166,32 +150,5 @@ impl Deleter {
             }
         }
         Ok(())
-    }
-
-    /// The changes that move all readers of the `lost` ranges to offset 0, each with its reader.
-    async fn find_rewinds(&self, lost: &[RangeId]) -> Result<Vec<(ScopeKey, String, ReaderChange)>, OffsetStoreError> {
-        let catalog = self.catalog.view();
-        let is_lost = |range: &RangeId| lost.contains(range);
-        let mut rewinds = Vec::new();
-        for topic in catalog.topics().filter(|topic| topic.partitions.iter().any(is_lost)) {
-            // The groups of another namespace seldom read the topic, so their outage does not block the statement.
-            let is_asked = |scope: &Scope| {
-                let is_own = catalog.is_within(Scope::Database(topic.database), *scope);
-                let coordinator = catalog.coordinator_range(scope.key());
-                coordinator.is_some_and(|range| !is_lost(&range) && (is_own || self.ranges.has_leader(range)))
-            };
-            let scopes = catalog.scopes().filter(is_asked).map(Scope::key).collect();
-            let (stored, error) = self.committed_offsets.in_scopes(&scopes, topic.id).await;
-            error.map_or(Ok(()), Err)?;
-            for (scope, reader, index, mut committed) in stored {
-                if committed.offset > 0 && topic.partitions.get(index as usize).is_some_and(is_lost) {
-                    committed.offset = 0;
-                    committed.leader_epoch = -1;
-                    let change = ReaderChange::Set(PartitionId { topic: topic.id, index }, committed);
-                    rewinds.push((scope, reader, change));
-                }
-            }
-        }
-        Ok(rewinds)
     }
 }

@@ -280,6 +280,17 @@ pub struct PartitionOffsets {
 }
 
 impl PartitionOffsets {
+    /// The position that a reader at `position` really has: one from before the last [gap](cluster::catalog::Gaps) has
+    /// missed no record of this log.
+    pub fn behind_gap(&self, position: Offset) -> Offset {
+        let first = Offset(self.log_start.0 - self.log_start.0 % cluster::catalog::Gaps::STEP);
+        if position < Offset(0) {
+            position
+        } else {
+            position.max(first)
+        }
+    }
+
     /// The number of messages that a reader has yet to read. `committed` is the reader's committed offset, if it has
     /// one.
     pub fn unread(&self, committed: Option<Offset>) -> i64 {
@@ -460,7 +471,6 @@ impl Broker {
                 ranges: ranges.clone(),
                 queries: queries.clone(),
                 declarations: declarations.clone(),
-                committed_offsets: committed_offsets.clone(),
             },
             backup: BackupAccess { ranges: ranges.clone() },
             queues: Queues::open(&parts, &machines, local.clone(), follower_reads.clone()),

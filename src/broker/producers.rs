@@ -18,8 +18,8 @@
 //!
 //! An unknown producer may have written before in two cases. First, the table may have forgotten it. Producer ids are
 //! issued in rising order, so that is ruled out for an id above all forgotten ids. Second, it may have written to a
-//! dropped topic of the same name, and continue its sequence from there. The member that proposes the batch flags this
-//! case, because a state machine must not depend on the catalog.
+//! dropped topic of the same name or to a log that was given up, and continue its sequence from there. The member that
+//! proposes the batch flags this case, because a state machine must not depend on the catalog.
 //!
 //! The table is deterministic: time is an argument. It is part of a range's applied state, so it survives restarts and
 //! changes of leader. It does not depend on the log's content: retention deletes records, not producers.
@@ -50,8 +50,7 @@ pub(super) struct BatchSequence {
     pub(super) first: i32,
     /// The last record's sequence minus the first record's (Kafka's `lastOffsetDelta`). Never negative.
     pub(super) delta: i32,
-    /// Whether the producer may have written to a dropped topic of the same name. If so, its first sequence here need
-    /// not be 0.
+    /// Whether the producer may have written to an earlier log of this name. If so, its first sequence need not be 0.
     pub(super) resumes: bool,
 }
 

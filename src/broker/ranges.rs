@@ -122,6 +122,16 @@ impl Ranges {
             .copied()
     }
 
+    /// The offset behind the partition's last [gap](cluster::catalog::Gaps), or 0.
+    pub(super) fn first_offset(&self, id: PartitionId) -> Offset {
+        let catalog = self.catalog.view();
+        Offset(
+            catalog
+                .stored_topic(id.topic)
+                .map_or(0, |topic| topic.gaps.first_offset(id.index)),
+        )
+    }
+
     /// The term in which this node leads a partition; `None` if it does not.
     pub fn led_term(&self, topic: &Topic, index: u32) -> Option<u64> {
         let id = PartitionId { topic: topic.id, index };
@@ -218,8 +228,8 @@ impl Ranges {
         self.get(range).is_some_and(|replica| replica.leadership().serves_here)
     }
 
-    /// Whether a range that replaces a lost one is still in its first terms. A record of such a term would reuse an
-    /// offset in a lower leader epoch, and consumers would not notice the loss.
+    /// Whether a range that replaces a lost one is still in its first terms. Its records would have a lower
+    /// leader epoch than the lost ones.
     pub(super) fn awaits_term(&self, range: RangeId) -> bool {
         let catalog = self.catalog.view();
         catalog.range(range).is_some_and(|row| {

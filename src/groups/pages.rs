@@ -127,7 +127,11 @@ impl Coordinator {
             self.broker
                 .committed_offsets
                 .local_reader(row.group_scope.key(), &reader_name(&row.group), select);
-        let commits: Vec<Commit> = stored.unwrap_or_default();
+        let mut commits: Vec<Commit> = stored.unwrap_or_default();
+        for Commit { committed, .. } in &mut commits {
+            let id = PartitionId::new(committed.topic, committed.index);
+            committed.offset = self.broker.committed_offsets.behind_gap(id, committed.offset);
+        }
 
         let snapshot = {
             let view = self.topics();

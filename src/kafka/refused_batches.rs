@@ -13,12 +13,13 @@
 //! that producer and partition, it can't distinguish this case from a real gap. For [`IN_FLIGHT_TIME`] it assumes that
 //! the missing batch is in flight.
 //!
-//! If a topic is dropped and created again, its producers continue their old sequence numbers. So a producer's first
+//! If a topic is created again or a range is given up, producers continue their old sequences. So a producer's first
 //! batch on the connection may start with any sequence, and later batches must follow it. With several members, a
 //! preceding batch may be in flight to another member. The first batch is then accepted at once only if it directly
 //! follows the last batch that this connection stored in the dropped topic. Otherwise it is refused until
 //! [`IN_FLIGHT_TIME`] has passed.
 
+use cluster::catalog::Topic;
 use parking_lot::Mutex;
 use record::BatchHeader;
 use std::collections::HashMap;
@@ -45,14 +46,16 @@ const RESEND_TIME: Duration = Duration::from_secs(3);
 pub(crate) enum Predecessor {
     /// A dropped topic of the same name.
     Topic(TopicId),
-    /// An earlier store that ran at the same address as this store.
-    Store,
+    /// A log that was given up, or an earlier store that ran at the same address as this store.
+    Lost,
 }
 
 /// The producer, epoch and sequence numbers of an idempotent batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sequenced {
     partition: PartitionId,
+    /// Tells the partition's log from an earlier one that was given up.
+    first_offset: i64,
     producer: i64,
     epoch: i16,
     first: i32,
@@ -87,14 +90,15 @@ impl ProducerState {
 /// Tracks which batches of a connection were refused and which were stored, for each producer and partition.
 #[derive(Debug, Default)]
 pub(crate) struct RefusedBatches {
-    known: Mutex<HashMap<(PartitionId, i64), ProducerState>>,
+    known: Mutex<HashMap<(PartitionId, i64, i64), ProducerState>>,
 }
 
 impl Sequenced {
     /// Reads the producer and the sequence numbers from a batch header. `None` if the producer is not idempotent.
-    pub(crate) fn new(partition: PartitionId, header: &BatchHeader) -> Option<Self> {
+    pub(crate) fn new(topic: &Topic, partition: PartitionId, header: &BatchHeader) -> Option<Self> {
         (header.producer_id >= 0).then_some(Self {
             partition,
+            first_offset: topic.gaps.first_offset(partition.index),
             producer: header.producer_id,
             epoch: header.producer_epoch,
             first: header.base_sequence,
@@ -106,8 +110,8 @@ impl Sequenced {
         })
     }
 
-    fn key(&self) -> (PartitionId, i64) {
-        (self.partition, self.producer)
+    fn key(&self) -> (PartitionId, i64, i64) {
+        (self.partition, self.first_offset, self.producer)
     }
 
     /// The epoch and the first sequence.
@@ -149,12 +153,12 @@ impl RefusedBatches {
     /// batch counts as first, this returns false for the batches sent after it.
     ///
     /// Call this for a producer that continues its sequence numbers from `predecessor`: a dropped topic of the same
-    /// name, or a replaced store. `has_peers` says whether the store has other members. If so, the producer's earlier
+    /// name, or a lost log. `has_peers` says whether the store has other members. If so, the producer's earlier
     /// batches may still be on their way to them.
     pub(crate) fn may_begin(&self, batch: Sequenced, predecessor: Predecessor, has_peers: bool) -> bool {
         let continues = || match predecessor {
             Predecessor::Topic(topic) => self.continues_earlier_topic(batch, topic),
-            Predecessor::Store => false,
+            Predecessor::Lost => false,
         };
         if has_peers && !continues() && self.may_be_in_flight(batch) {
             return false;
@@ -179,7 +183,7 @@ impl RefusedBatches {
             ..batch.partition
         };
         let known = self.known.lock();
-        let before = known.get(&(partition, batch.producer));
+        let before = known.get(&(partition, 0, batch.producer));
         before.is_some_and(|known| known.stored == Some((batch.epoch, batch.first)))
     }
 
@@ -259,6 +263,7 @@ mod tests {
                 topic: TopicId(1),
                 index: 1,
             },
+            first_offset: 0,
             producer: 7,
             epoch,
             first,

@@ -237,14 +237,19 @@ impl Cluster {
             .iter()
             .map(|_| format!("127.0.0.1:{}", free_port()))
             .collect();
+        self.move_to(&addresses);
+        addresses
+    }
+
+    /// Restarts all members at these addresses.
+    pub fn move_to(&mut self, addresses: &[String]) {
         self.nodes.iter_mut().for_each(Process::kill);
-        for (node, address) in self.nodes.iter_mut().zip(&addresses) {
+        for (node, address) in self.nodes.iter_mut().zip(addresses) {
             node.set_argument("--cluster-address", address);
             node.set_argument("--cluster-members", &addresses.join(","));
             node.begin();
         }
         self.nodes.iter_mut().for_each(Process::until_ready);
-        addresses
     }
 
     /// Waits until each of `nodes` finds the store healthy.

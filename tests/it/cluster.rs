@@ -14,6 +14,7 @@ mod first_member;
 mod follower_reads;
 mod formation;
 mod forwarding;
+mod given_up_ranges;
 mod growth;
 mod inherited_sessions;
 #[cfg(target_os = "linux")]

@@ -89,7 +89,7 @@ impl CatalogState {
         Some(u32::from(requested).min(replicas as u32 / 2 + 1))
     }
 
-    pub(super) fn find_range(&self, id: RangeId) -> Result<&Arc<RangeRow>, CatalogError> {
+    pub fn find_range(&self, id: RangeId) -> Result<&Arc<RangeRow>, CatalogError> {
         let row = self.range(id);
         row.ok_or_else(|| CatalogError::InvalidValue(format!("there is no range {id}")))
     }

@@ -297,7 +297,7 @@ impl CatalogState {
         Ok(())
     }
 
-    /// Lets the queues of a partition start at offset 0, because its offsets do.
+    /// Lets the queues of a partition start at its first offset.
     pub(super) fn rewind_queues(&mut self, partition: PartitionId) {
         for mut queue in Vec::from_iter(self.queues_of(partition.topic).cloned()) {
             self.queues.charges.remove(charge(&queue));

@@ -6,6 +6,7 @@
 use super::CatalogState;
 use crate::backup::BackupCommand;
 use crate::error::CatalogError;
+use crate::gaps::GAPS_VERSION;
 use crate::model::{RangeRow, Topic};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -111,6 +112,9 @@ impl CatalogState {
             });
             self.move_partitions(&partitions, successor);
             partitions.iter().for_each(|partition| self.rewind_queues(*partition));
+            if self.store_version >= GAPS_VERSION {
+                self.add_gaps(&partitions)?;
+            }
         }
         for mut namespace in Vec::from_iter(self.namespaces().filter(|row| row.coordinator == range).cloned()) {
             let changed = Arc::make_mut(&mut namespace);
@@ -124,6 +128,23 @@ impl CatalogState {
         self.given_up.insert(range);
         // A topic that is declared again does not fall below the epochs of its predecessor.
         self.retired_term = self.retired_term.max(min_term);
+        Ok(())
+    }
+
+    /// Lets partitions continue behind all their earlier offsets. A migration writes its own offsets again instead.
+    fn add_gaps(&mut self, partitions: &[PartitionId]) -> Result<(), CatalogError> {
+        for partitions in partitions.chunk_by(|one, next| one.topic == next.topic) {
+            if let Some(topic) = self
+                .topic_by_id(partitions[0].topic)
+                .filter(|topic| !topic.is_restoring)
+            {
+                let mut topic = Topic::clone(topic);
+                for partition in partitions {
+                    topic.gaps.add(partition.index, self.next.producer_id)?;
+                }
+                self.put_stored_topic(topic);
+            }
+        }
         Ok(())
     }
 

@@ -61,6 +61,7 @@ impl From<SavedRows> for SavedCatalog {
         for mut row in rows.topics {
             row.partitions.fill(RangeId::default());
             row.previous = None;
+            row.gaps = crate::Gaps::inherited(row.gaps.steps());
             row.restored_from = None;
             row.migrated_from = None;
             state.topics.insert((row.database, row.name.clone()), Arc::new(row));

@@ -2,8 +2,9 @@
 //! both cases the catalog may have no quorum.
 
 use super::identity::Identity;
+use crate::catalog::{CatalogCommand, CatalogState, Member, MemberChange, MemberCommand};
 use crate::peer::{DataDirState, Greeting, Peers};
-use crate::routes::MissingData;
+use crate::routes::{MemberStatus, MissingData};
 use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -66,6 +67,36 @@ async fn search(identity: &Identity, peers: &Peers) {
                 .send_modify(|moved| drop(moved.insert(*node, (*at).clone())));
         }
     }
+}
+
+/// The command for `ALTER REPLICA name AT at`. No two members may have one address, so members that have swapped theirs
+/// can't be declared one by one. If a member has moved to `at` or away from it, the command therefore also gives its
+/// former holder the address where that was found, or else the one that becomes free.
+pub fn address_command(state: &CatalogState, members: &MemberStatus, name: String, at: String) -> CatalogCommand {
+    let alter = |(name, at)| {
+        let change = MemberChange::At(at);
+        CatalogCommand::Member(MemberCommand::Alter { name, change })
+    };
+    let found_at = |member: &Member| members.moved.get(&member.node?);
+    let own = state.member_named(&name);
+    let mut chain = vec![(name.clone(), at.clone())];
+    while let Some((_, taken)) = chain.last()
+        && let Some(holder) = state.members().find(|member| member.at.as_ref() == Some(taken))
+        && let Some(holder_name) = holder
+            .name
+            .clone()
+            .filter(|name| chain.iter().all(|(other, _)| other != name))
+        && let Some(own) = own.filter(|own| chain.len() > 1 || found_at(own) == Some(&at) || found_at(holder).is_some())
+        && let Some(next) = found_at(holder).or(own.at.as_ref())
+    {
+        chain.push((holder_name, next.clone()));
+    }
+    if chain.len() == 1 {
+        return alter((name, at));
+    }
+    // The last member of the chain may take this member's address, so that is freed first.
+    chain.push((name, "moving.invalid:1".to_owned()));
+    CatalogCommand::Batch(chain.into_iter().rev().map(alter).collect())
 }
 
 /// Whether the node that has sent `greeting` from a member's address waits for the data of `store`.

@@ -238,9 +238,13 @@ impl RaftNetworkV2<Types> for RangeClient {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let mut client = self.grpc(Class::Bulk)?;
         let last = snapshot.meta.last_log_id.map_or(0, |last| last.index);
-        let _kept = self.network.state.keep_entries_after(last);
+        let kept = self.network.state.keep_entries_after(last);
         let request = convert::snapshot_to(self.network.range, &vote, snapshot).map_err(invalid_message)?;
-        let call = self.back_off_on_refusal(client.snapshot(request));
+        let call = self.back_off_on_refusal(async {
+            // The pause after a refusal keeps no entries.
+            let _kept = kept;
+            client.snapshot(request).await
+        });
         let response = tokio::select! {
             response = call => response.map_err(unreachable)?.into_inner(),
             closed = cancel => return Err(closed.into()),

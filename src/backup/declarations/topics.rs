@@ -69,6 +69,7 @@ pub(super) fn encode_topic(row: Topic) -> proto::Topic {
         kafka_configs: row.kafka_configs,
         created_ms: row.created_ms,
         store_version: row.store_version,
+        gap_steps: row.gaps.steps(),
     }
 }
 
@@ -98,6 +99,7 @@ pub(super) fn decode_topic(stored: proto::Topic) -> Result<Topic> {
         created_ms: stored.created_ms,
         store_version: stored.store_version,
         previous: None,
+        gaps: cluster::catalog::Gaps::inherited(stored.gap_steps),
         is_restoring: false,
         restored_from: None,
         migrated_from: None,

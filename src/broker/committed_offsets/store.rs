@@ -12,7 +12,7 @@ use futures::future::join_all;
 use partition_log::Offset;
 use prost::Message;
 use proto::{CommittedOffsetQuery, CommittedOffsetRow};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use storage::machine::Payload;
@@ -70,12 +70,13 @@ impl OffsetStore {
         &self,
         scope: ScopeKey,
         reader: &str,
-        changes: Vec<ReaderChange>,
+        mut changes: Vec<ReaderChange>,
     ) -> Result<(), OffsetStoreError> {
         if changes.is_empty() {
             return Ok(());
         }
         self.keep_scope(scope).await?;
+        self.expect_stored(scope, reader, &mut changes).await?;
         let range = self.coordinator_range(scope)?;
         let with_limit = |changes, max_bytes| command(&self.catalog, scope, reader, changes, max_bytes, None);
         let limit = self.limit_for(scope, reader);
@@ -89,6 +90,44 @@ impl OffsetStore {
         }
         let command = with_limit(changes, self.max_bytes)?;
         self.outcome(&self.ranges.propose(range, command).await?).await
+    }
+
+    /// A condition that expects the end of a gap also holds for the stored offsets that are reported as that.
+    async fn expect_stored(
+        &self,
+        scope: ScopeKey,
+        reader: &str,
+        changes: &mut [ReaderChange],
+    ) -> Result<(), OffsetStoreError> {
+        let mut expected = BTreeMap::new();
+        for change in changes {
+            if let ReaderChange::SetIf(id, Some(seen @ Offset(1..)), _) = change
+                && *seen == self.ranges.first_offset(*id)
+            {
+                expected.insert(*id, seen);
+            }
+        }
+        if !expected.is_empty() {
+            for row in Box::pin(self.list_stored(self.reader_query(scope, reader)?)).await? {
+                let stored = Offset(row.committed.unwrap_or_default().offset);
+                if let Some(seen) = expected.remove(&PartitionId::new(row.topic, row.index))
+                    && (Offset(0)..*seen).contains(&stored)
+                {
+                    *seen = stored;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The offset at which a reader that has committed `offset` continues: behind the partition's last
+    /// [gap](cluster::catalog::Gaps). Some clients would otherwise take it for out of range, and skip to the end.
+    pub fn behind_gap(&self, id: PartitionId, offset: i64) -> i64 {
+        if offset < 0 {
+            offset
+        } else {
+            offset.max(self.ranges.first_offset(id).0)
+        }
     }
 
     /// Like [`Self::change`], but applies the changes only if this node still leads the coordinator range in the Raft
@@ -160,11 +199,10 @@ impl OffsetStore {
         scope: ScopeKey,
         reader: &str,
     ) -> Result<Vec<(PartitionId, CommittedOffset)>, OffsetStoreError> {
-        let query = CommittedOffsetQuery {
-            reader: Some(reader.to_owned()),
-            ..self.query(scope)?
-        };
-        let rows = self.list_committed(query).await?.into_iter();
+        let rows = self
+            .list_committed(self.reader_query(scope, reader)?)
+            .await?
+            .into_iter();
         let id = |row: &CommittedOffsetRow| PartitionId::new(row.topic, row.index);
         Ok(rows.map(|row| (id(&row), row.committed.unwrap_or_default())).collect())
     }
@@ -176,11 +214,10 @@ impl OffsetStore {
         reader: &str,
         of_any_user: bool,
     ) -> Result<BTreeSet<TopicId>, OffsetStoreError> {
-        let query = CommittedOffsetQuery {
-            reader: Some(reader.to_owned()),
-            ..self.query(scope)?
-        };
-        let rows = self.list_committed(query).await?.into_iter();
+        let rows = self
+            .list_committed(self.reader_query(scope, reader)?)
+            .await?
+            .into_iter();
         let positions = rows
             .filter(|row| (of_any_user || row.is_anonymous) && row.committed.as_ref().is_some_and(|at| at.offset >= 0));
         Ok(positions.map(|row| TopicId(row.topic)).collect())
@@ -257,7 +294,10 @@ impl OffsetStore {
     pub fn led_offsets(&self, scope: ScopeKey, reader: &str) -> Vec<(PartitionId, Offset)> {
         let offsets = self.read_local(scope, |committed_offsets| {
             let own = committed_offsets.reader(scope, reader)?.committed_offsets.iter();
-            Some(own.map(|(id, committed)| (*id, Offset(committed.offset))).collect())
+            Some(
+                own.map(|(id, committed)| (*id, Offset(self.behind_gap(*id, committed.offset))))
+                    .collect(),
+            )
         });
         offsets.unwrap_or_default()
     }
@@ -325,9 +365,31 @@ impl OffsetStore {
         })
     }
 
+    fn reader_query(&self, scope: ScopeKey, reader: &str) -> Result<CommittedOffsetQuery, OffsetStoreError> {
+        Ok(CommittedOffsetQuery {
+            reader: Some(reader.to_owned()),
+            ..self.query(scope)?
+        })
+    }
+
+    /// Like [`Self::list_stored`], with each offset [behind its gap](Self::behind_gap).
+    async fn list_committed(&self, query: CommittedOffsetQuery) -> Result<Vec<CommittedOffsetRow>, OffsetStoreError> {
+        let mut rows = self.list_stored(query).await?;
+        for row in &mut rows {
+            let Some(committed) = &mut row.committed else { continue };
+            let offset = self.behind_gap(PartitionId::new(row.topic, row.index), committed.offset);
+            if offset != committed.offset {
+                // The rest describes lost records. The connector's metadata lists finished ones, counted from here.
+                (committed.offset, committed.leader_epoch) = (offset, -1);
+                committed.metadata.clear();
+            }
+        }
+        Ok(rows)
+    }
+
     /// Runs a query on the leader of the coordinator range. The result contains everything acknowledged before this
     /// call. Waits briefly if there is no leader.
-    async fn list_committed(&self, query: CommittedOffsetQuery) -> Result<Vec<CommittedOffsetRow>, OffsetStoreError> {
+    async fn list_stored(&self, query: CommittedOffsetQuery) -> Result<Vec<CommittedOffsetRow>, OffsetStoreError> {
         let rows = match self.ranges.leader(RangeId(query.range)).await? {
             LeaderLocation::Here => self.list_local(&query).await?,
             LeaderLocation::At(node) => self.remote.list_committed(node, query).await?,

@@ -48,7 +48,7 @@ impl PartitionMachine {
             }
             match self.verdict_without_storing(&batch, &context) {
                 Some(verdict) => verdict,
-                None => self.store(batch, item.owner, &mut context),
+                None => self.store(batch, item, &mut context),
             }
         });
         let verdicts = verdicts.collect();
@@ -97,17 +97,16 @@ impl PartitionMachine {
         )
     }
 
-    fn store(
-        &mut self,
-        mut batch: IncomingBatch,
-        owner: Option<TopicOwner>,
-        context: &mut AppendContext<'_>,
-    ) -> BatchVerdict {
+    fn store(&mut self, mut batch: IncomingBatch, item: &AppendItem, context: &mut AppendContext<'_>) -> BatchVerdict {
         let id = batch.id;
         let partition = self
             .partitions
             .entry(id)
             .or_insert_with(|| Partition::create(id, &self.parts.logs, &self.view));
+        if let Some(first) = item.first_offset.map(Offset).filter(|first| *first > partition.end) {
+            partition.log.skip_to(first);
+            partition.end = first;
+        }
         let (log_start, log_end) = partition.log.bounds();
         let base_offset = partition.end;
         let append_ms = partition.log.advance_clock(base_offset, context.append.append_ms);
@@ -116,7 +115,7 @@ impl PartitionMachine {
         }
         partition.end += batch.header.offset_count();
         if let Some(claim) = batch.claim {
-            partition.producers.owner = owner.or(partition.producers.owner);
+            partition.producers.owner = item.owner.or(partition.producers.owner);
             let before = partition.producers.len();
             partition
                 .producers

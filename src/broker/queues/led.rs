@@ -35,6 +35,8 @@ pub(super) struct LedWindow {
     pub replica: Arc<LocalRange>,
     /// The fields that all commands for this window share. Each command is a copy with its `change` filled in.
     pub command: WindowCommand,
+    /// Where the log begins once it has a record.
+    first_offset: i64,
     pub max_unfinished: i64,
     pub is_share_group: bool,
     /// Whether the store version lets the window keep its count of lapsed records.
@@ -54,14 +56,15 @@ impl LedWindow {
             return Err(QueueError::Dropped);
         }
         let queue = catalog.queue(id.topic, target.queue()).ok_or(QueueError::NotLeader)?;
-        let (_, replica) = ranges.topic_and_replica(id).ok_or(QueueError::NotLeader)?;
+        let (topic, replica) = ranges.topic_and_replica(id).ok_or(QueueError::NotLeader)?;
+        let first_offset = topic.gaps.first_offset(id.index);
         let rules = catalog.queue_rules(queue);
         let stream_start = queue.stream_start.filter(|start| start.partition == id.index);
         let command = WindowCommand {
             target,
             term: replica.leadership().term,
             now_ms,
-            start: queue.start(id.index),
+            start: queue.start(id.index).max(first_offset),
             cursor: stream_start.map(|start| GroupCursor {
                 last_id: Some(EntryId {
                     ms: start.last_id.0,
@@ -81,6 +84,7 @@ impl LedWindow {
         let led = Self {
             replica,
             command,
+            first_offset,
             max_unfinished: rules.max_unfinished.map_or(i64::MAX, i64::from),
             is_share_group: !matches!(queue.kind, QueueKind::Message { .. }),
             counts_lapsed: catalog.store_version() >= LAPSED_VERSION,
@@ -147,7 +151,7 @@ impl LedWindow {
     /// The offsets that the partition's log covers, from its log start to its log end.
     pub fn stored(&self) -> std::ops::Range<i64> {
         let (start, end) = self.log().map(|log| log.bounds()).unwrap_or_default();
-        start.0..end.0
+        start.0.max(self.first_offset)..end.0.max(self.first_offset)
     }
 
     /// Submits a change to the window, and returns a future for its result. Once this call has returned, changes that

@@ -104,8 +104,8 @@ impl ChangeTracker {
         }
         // Read the log's start and end only after the partition is registered for tracking, so that a change between
         // the two steps is not missed.
-        let bounds = self.local.logs.get(id).map(|log| log.bounds()).unwrap_or_default();
-        if bounds != (known.start, known.end) {
+        let offsets = self.local.served(id, 0).offsets();
+        if known != (offsets.log_start..offsets.log_end) {
             self.mark(id);
         }
     }

@@ -15,7 +15,7 @@ impl LocalReader {
     /// the partition is moving to another range.
     pub(crate) fn followed_partition(&self, id: PartitionId) -> Option<ServedPartition> {
         let replica = self.ranges.followed(id)?;
-        (!self.logs.is_damaged(id)).then(|| ServedPartition::new(self.logs.get(id), replica.leadership().term))
+        (!self.logs.is_damaged(id)).then(|| self.served(id, replica.leadership().term))
     }
 
     fn followed(&self, id: PartitionId, from: &FetchFrom) -> Option<ServedPartition> {

@@ -18,15 +18,12 @@ use tokio::sync::Semaphore;
 pub(crate) struct ServedPartition {
     /// `None`: the partition never stored a record.
     pub log: Option<Arc<PartitionLog>>,
+    /// Where the log begins once it has a record.
+    first_offset: Offset,
     leader_epoch: i32,
 }
 
 impl ServedPartition {
-    pub fn new(log: Option<Arc<PartitionLog>>, term: u64) -> Self {
-        let leader_epoch = i32::try_from(term).unwrap_or(i32::MAX);
-        Self { log, leader_epoch }
-    }
-
     /// Returns the largest leader epoch not above `epoch`, and its end offset (KIP-320). `None` for an unknown epoch.
     pub fn epoch_end(&self, epoch: i32) -> Option<(i32, Offset)> {
         let log_end = self.offsets().log_end;
@@ -34,7 +31,9 @@ impl ServedPartition {
             // The current epoch ends at the log end, even if it has no record yet. Later epochs are unknown.
             return (epoch == self.leader_epoch).then_some((epoch, log_end));
         }
-        let log = self.log.as_ref()?;
+        let Some(log) = &self.log else {
+            return (log_end > Offset(0)).then_some((epoch, log_end));
+        };
         match log.latest_epoch() {
             Some(latest) if latest <= epoch => Some((latest, log_end)),
             _ => log.epoch_end(epoch),
@@ -43,7 +42,8 @@ impl ServedPartition {
 
     pub fn offsets(&self) -> PartitionOffsets {
         // Only committed entries are appended, so the high watermark is the log end.
-        let (log_start, log_end) = self.log.as_ref().map(|log| log.bounds()).unwrap_or_default();
+        let empty = (self.first_offset, self.first_offset);
+        let (log_start, log_end) = self.log.as_ref().map_or(empty, |log| log.bounds());
         PartitionOffsets {
             log_start,
             high_watermark: log_end,
@@ -95,10 +95,18 @@ impl LocalReader {
 
     pub(crate) fn led_partition(&self, topic: &Topic, index: u32) -> Result<ServedPartition, AccessError> {
         let term = self.ranges.led_term(topic, index).ok_or(AccessError::NotLeader)?;
-        Ok(ServedPartition::new(
-            self.logs.get(PartitionId { topic: topic.id, index }),
-            term,
-        ))
+        Ok(self.served(PartitionId { topic: topic.id, index }, term))
+    }
+
+    /// This node's replica of a partition, whose range is in `term`.
+    pub(crate) fn served(&self, id: PartitionId, term: u64) -> ServedPartition {
+        let first_offset = self.ranges.first_offset(id);
+        let is_current = |log: &Arc<PartitionLog>| first_offset == Offset(0) || log.log_start() >= first_offset;
+        ServedPartition {
+            log: self.logs.get(id).filter(is_current),
+            first_offset,
+            leader_epoch: i32::try_from(term).unwrap_or(i32::MAX),
+        }
     }
 
     /// Adds the bytes of a fetch to the metrics and to the range's load. Call it when the bytes are sent, not when they
@@ -124,13 +132,17 @@ impl LocalReader {
         // Read the high watermark before the records. If the read then ends below that high watermark, the cause is the
         // size limit, and not a concurrent append.
         let mut offsets = led.offsets();
+        let start = offsets.behind_gap(from);
         let slice = match &led.log {
-            Some(log) => log.read_within(from, limit, disk)?,
-            None if from == Offset(0) => Some(Slice::default()),
+            Some(log) => log.read_within(start, limit, disk)?,
+            None if start == offsets.log_end => Some(Slice {
+                next: start,
+                ..Slice::default()
+            }),
             None => return Err(offsets.out_of_range(from)),
         };
         let Some(mut slice) = slice else { return Ok(None) };
-        slice.cover_gap(from, limit);
+        slice.cover_gap(from.max(start - 1), limit);
         if slice.bytes > 0 {
             offsets.high_watermark = offsets.high_watermark.max(slice.next);
             offsets.log_end = offsets.log_end.max(slice.next);

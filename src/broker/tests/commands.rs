@@ -67,6 +67,7 @@ fn command() -> impl Strategy<Value = RangeCommand> {
             resumes,
             min_in_sync: 0,
             owner: None,
+            first_offset: None,
         });
     prop_oneof![
         (any::<(i64, i64, u32)>(), vec(item, 0..20)).prop_map(

@@ -74,6 +74,7 @@ pub(super) fn append_bounded(append_ms: i64, max_producers: u32, batches: Vec<(P
         has_separate_header: false,
         resumes: false,
         min_in_sync: 0,
+        first_offset: None,
         // Each topic has a database of its own, and ten share a namespace.
         owner: Some(TopicOwner {
             namespace: partition.topic.0 as u32 / 10,

@@ -214,11 +214,15 @@ async fn an_absent_member_does_not_block_the_snapshot_of_another() {
     }
     let empty = member(2, MemoryFs::new(2), Start::Join, &addresses, Uuid::new_v4()).await;
     write(&leader.range, 30).await;
-    until("the log is gone", || {
-        let progress = leader.host.progress(RANGE);
-        progress.is_some_and(|progress| progress.purged.is_some_and(|purged| purged > 20))
-    })
-    .await;
+    // Each attempt to send these learners a snapshot keeps the entries behind it. Only a later checkpoint purges them.
+    let purge = async {
+        while leader.host.progress(RANGE).and_then(|progress| progress.purged) <= Some(20) {
+            write(&leader.range, 1).await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    let purged = tokio::time::timeout(Duration::from_secs(90), purge).await;
+    assert!(purged.is_ok(), "the log is not purged");
     let new = member(9, MemoryFs::new(9), Start::Join, &addresses, store).await;
     leader.host.add_learner(RANGE, NodeId(9)).await.unwrap();
     until("the new one holds the same", || {

@@ -310,6 +310,7 @@ impl Recovery<'_> {
             return Ok(report);
         }
         if !lost.is_empty() && is_new && (is_last || alone.contains(&SYSTEM_RANGE)) {
+            self.check_other_replicas(request, lost, &ranges)?;
             // Another survivor may have a newer replica, which only the next start can find out.
             let forced = if is_last || request.accept_files {
                 alone
@@ -331,9 +332,7 @@ impl Recovery<'_> {
         // A replica without a vote may be the newest one.
         let lacks_quorum = ranges.iter().any(|range| !range.has_quorum_without(lost));
         if !lost.is_empty() && (lacks_quorum || request.give_up_only_replicas) {
-            if !request.give_up_only_replicas {
-                self.check_other_replicas(lost, &ranges)?;
-            }
+            self.check_other_replicas(request, lost, &ranges)?;
             self.leave_to_next_start(lost)?;
             writeln!(
                 report,
@@ -359,10 +358,15 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Fails if a range has all its replicas on the `lost` members. Once these members are declared lost, the store
-    /// refuses their data directories forever. That range's data could then never be brought back. A replica that has
-    /// moved away from this node, or has no vote yet, does not count, because it may lack records.
-    fn check_other_replicas(&self, lost: &BTreeSet<NodeId>, replicas: &[SurvivingReplica]) -> anyhow::Result<()> {
+    /// Fails if a range has all its replicas on the `lost` members, unless `request` accepts that. Once these members
+    /// are declared lost, the store refuses their data directories forever. A replica that has moved away from this
+    /// node, or has no vote yet, does not count, because it may lack records.
+    fn check_other_replicas(
+        &self,
+        request: &UnsafeRecover,
+        lost: &BTreeSet<NodeId>,
+        replicas: &[SurvivingReplica],
+    ) -> anyhow::Result<()> {
         let state = self.catalog.state();
         let has_lost_all_voters = |row: &RangeRow| {
             let own = replicas.iter().find(|replica| replica.range == row.id);
@@ -377,7 +381,7 @@ impl Recovery<'_> {
             .map(|row| title(row.id) + &contents(state, row))
             .collect();
         ensure!(
-            at_risk.is_empty(),
+            at_risk.is_empty() || request.give_up_only_replicas,
             "only the lost members have a replica of {}, and the store would refuse their data directories \
              permanently. If these data directories can't be recovered, add --give-up-only-replicas. Nothing was \
              changed",

@@ -131,6 +131,7 @@ impl ScriptRun<'_> {
             };
             Value::object([
                 ("batches", Value::Bytes(batches)),
+                ("first", run.offsets.behind_gap(Offset(0)).0.into()),
                 ("from", run.from.0.into()),
                 ("partition", index.into()),
             ])

@@ -20,7 +20,7 @@ use cluster::catalog::{
     self, CatalogCommand, CatalogState, MemberChange, MemberCommand, MemberPhase, PasswordHash, Requester, Role,
     ScopeName, User, UserRef,
 };
-use cluster::membership::{check_roles, drop_command};
+use cluster::membership::{address_command, check_roles, drop_command};
 use std::sync::Arc;
 use storage::clock::own_ms;
 use storage::ids::RangeId;
@@ -218,6 +218,13 @@ impl StatementPermissions<'_> {
             Administration::DefineReplica { if_not_exists, spec } => {
                 self.member(MemberCommand::Define { spec, if_not_exists })?
             }
+            Administration::AlterReplica {
+                name,
+                change: MemberChange::At(at),
+            } => {
+                self.may(Action::Administer, AccessTarget::Store, "the store")?;
+                address_command(self.state, &broker.routes().members(), name, at)
+            }
             Administration::AlterReplica { name, change } => self.member(MemberCommand::Alter { name, change })?,
             Administration::DropReplica { name, is_forced } => {
                 self.may(Action::Administer, AccessTarget::Store, "the store")?;
@@ -234,7 +241,7 @@ impl StatementPermissions<'_> {
             Administration::AlterReassignments(change) => self.member(MemberCommand::AlterReassignments(change))?,
             Administration::GiveUpRanges(ranges) => {
                 self.may(Action::Administer, AccessTarget::Store, "the store")?;
-                let ranges = Vec::from_iter(ranges.into_iter().map(RangeId));
+                let ranges = ranges.into_iter().map(RangeId).collect();
                 broker.deleter.give_up_command(&ranges).await?
             }
             Administration::HoldVersion { is_held } => self.member(MemberCommand::HoldVersion { is_held })?,

@@ -131,7 +131,8 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
         None => problems.extend(groups::group_problems(groups, permissions, broker.now_ms(), &mut not_checked).await),
     }
     problems.extend(names::name_problems(permissions));
-    problems.sort_by_key(|problem| problem.code.severity());
+    // The worst comes first. Warnings keep their order.
+    problems.sort_by_key(|problem| problem.code.min(ProblemCode::PartitionsUnderReplicated));
     let problems = problems.into_iter().map(Value::from);
     Value::object([
         ("backup_lag", backup_lag),
@@ -259,13 +260,20 @@ fn silence_problem(
             "had",
             recovery.unwrap_or(
                 "It copies its data by itself once each of its ranges has a majority without it, unless it runs with \
-                 its old --node-id. If it had the only replica of a range, put its old files back if you can.",
+                 its old --node-id. Until then it rebuilds no replica, so its other ranges lack one. If it had the \
+                 only replica of a range, put its old files back, or give that range up.",
             ),
         ),
         (_, Some(missing)) => (
             format!("{name} {missing}, and its removal has not finished"),
             "may have had",
             recovery.unwrap_or("Put its old files back if they still exist. Otherwise run DROP REPLICA again."),
+        ),
+        // Without a majority, an empty member could copy nothing.
+        (MemberState::Unreachable(why), None) if members.no_majority.is_some() => (
+            format!("{name} does not respond{}", because(why.as_deref())),
+            "has",
+            "Look at its log, then start it with its data. If it is running, check the links to it.",
         ),
         (MemberState::Unreachable(why), None) => (
             format!("{name} does not respond{}", because(why.as_deref())),

@@ -186,13 +186,14 @@ impl ProduceBatcher {
     }
 
     fn append_batch(&self, index: u32, bytes: Bytes) -> Result<AppendBatch, ErrorKind> {
+        let header = BatchHeader::parse(&bytes).map_err(invalid)?;
         Ok(AppendBatch {
             partition: PartitionId::new(self.topic.id.0, index),
             range: self.topic.partitions[index as usize],
-            header: BatchHeader::parse(&bytes).map_err(invalid)?,
+            header,
             bytes,
             log_append_time: self.topic.log_append_time,
-            resumes: false,
+            resumes: self.topic.gaps.may_resume(index, header.producer_id),
         })
     }
 

@@ -201,6 +201,9 @@ impl Scan {
                 .and_then(|found| found.timestamp)
                 .map_or(i64::MIN, |append_ms| self.ranked(append_ms));
             let part = &mut self.partitions[index];
+            if offsets.behind_gap(part.start) <= part.ceiling {
+                part.start = offsets.behind_gap(part.start);
+            }
             if !part.wants_oldest {
                 part.removed = (first.min(end) - part.start).max(0);
             }

@@ -14,6 +14,7 @@ use auth::AccessTarget;
 use broker::{AccessError, Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
 use cluster::catalog::{CatalogState, Topic};
 use cluster::routes::Table;
+use partition_log::Offset;
 use std::sync::Arc;
 use storage::ids::{NodeId, RangeId};
 
@@ -64,8 +65,8 @@ pub(super) async fn info_topics(broker: &Broker, permissions: &StatementPermissi
         let replicas: Vec<_> = ranges.map(|range| RangeReplicas::new(*range, state, &routes)).collect();
         let count = |is: fn(&RangeReplicas) -> bool| replicas.iter().filter(|range| is(range)).count() as u64;
         // Add up the figures of the topic's partitions. The response's field `written` is the sum of their high
-        // watermarks. Clients compute the write rate from it, so it must never decrease. If the offsets of any
-        // partition are unavailable, no sum is known.
+        // watermarks. Clients compute the write rate from it, so it counts no gap. If the offsets of any partition
+        // are unavailable, no sum is known.
         let mut messages = 0;
         let mut bytes = 0;
         let mut written = Some(0);
@@ -76,7 +77,7 @@ pub(super) async fn info_topics(broker: &Broker, permissions: &StatementPermissi
             };
             messages += offsets.high_watermark - offsets.log_start;
             bytes += offsets.size;
-            written = written.map(|written| written + offsets.high_watermark.0);
+            written = written.map(|written| written + (offsets.high_watermark - offsets.behind_gap(Offset(0))));
         }
         let if_known = |sum: Value| if written.is_some() { sum } else { Value::Null };
         let replication = replicas.iter().map(|range| range.wanted as u64).max();

@@ -71,6 +71,9 @@ struct TopicBatches {
 struct BatchRow {
     partition: u32,
     from: i64,
+    /// The first offset that the partition has had since its range was last given up.
+    #[serde(default)]
+    first: i64,
     /// The number of a part of the response.
     batches: usize,
 }
@@ -315,6 +318,9 @@ impl<'c> Consumer<'c> {
         let cursor = self.cursors.get_mut(&partition).ok_or_else(malformed)?;
         cursor.served = Some(Instant::now());
         self.has_uncommitted = true;
+        if row.first <= cursor.end {
+            cursor.next = cursor.next.max(row.first);
+        }
         let from = row.from.min(cursor.end);
         if from > cursor.next {
             report(&format!(

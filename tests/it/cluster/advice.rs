@@ -61,6 +61,13 @@ fn the_advice_for_members_that_do_not_respond_works() {
 
     cluster.nodes[1..3].iter_mut().for_each(Process::wipe);
     until_advises(&cluster.nodes[0], "there is no majority", "unsafe-recover");
+    let health: harness::info::Health = cluster.value(&[0], "INFO FOR HEALTH");
+    assert!(
+        health.problems[0].what.contains("there is no majority"),
+        "the worst comes first"
+    );
+    let mut problems = health.problems.iter();
+    assert!(problems.all(|problem| !problem.advice.contains("start it with an empty")));
     recover(&mut cluster.nodes[0], &[1, 2]);
     for member in [1, 2] {
         let silent = format!("m{member} does not respond");

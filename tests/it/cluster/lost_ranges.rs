@@ -1,5 +1,6 @@
 //! A range without replicas blocks only what depends on it, and stays until an operator gives it up.
 
+use super::given_up_ranges::FIRST;
 use super::late::client::{self, TOPIC};
 use crate::support::requests::{large, produce};
 use crate::support::scripts::{until_advises, until_says};
@@ -24,7 +25,7 @@ fn write(node: &Process, bytes: usize) {
 }
 
 /// Declares the topic with one replica on one of the first `members`, and returns that member.
-fn define_scratch_topic(cluster: &Cluster, members: usize) -> usize {
+pub(super) fn define_scratch_topic(cluster: &Cluster, members: usize) -> usize {
     cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS shop REPLICATION NONE");
     cluster.define_topic_among(members, "late", 1);
     cluster.until_healthy(&Vec::from_iter(0..members));
@@ -53,7 +54,7 @@ pub(crate) fn die_during_a_move(cluster: &mut Cluster) -> [usize; 2] {
 }
 
 /// The statement that health advises for the topic's range.
-fn advised_statement(cluster: &Cluster, node: usize) -> String {
+pub(super) fn advised_statement(cluster: &Cluster, node: usize) -> String {
     let what = format!("[1 partition ({TOPIC})");
     until_advises(&cluster.nodes[node], &what, GIVE_UP);
     let health: Health = cluster.value(&[node], "INFO FOR HEALTH");
@@ -73,8 +74,8 @@ pub(crate) fn give_up_as_advised(cluster: &Cluster, node: usize) {
 /// The topic takes a write and a commit.
 pub(crate) fn assert_is_usable(node: &Process) {
     write(node, 10);
-    client::commit(node, 1);
-    assert_eq!(client::committed(node), 1);
+    client::commit(node, FIRST + 1);
+    assert_eq!(client::committed(node), FIRST + 1);
 }
 
 #[test]
@@ -146,7 +147,7 @@ fn a_member_that_returns_after_its_range_was_given_up_deletes_its_replica() {
     give_up_as_advised(&cluster, other);
     assert_eq!(
         client::committed(&cluster.nodes[other]),
-        0,
+        FIRST,
         "the group must not skip new records"
     );
     cluster.anywhere(&[other], &format!("CREATE {TOPIC} = {{ id: 'late' }}"));
@@ -248,7 +249,12 @@ fn two_surviving_voters_of_the_catalog_both_keep_their_records() {
     };
     let (status, _, error) = recover(&cluster.nodes[0], &[]);
     assert!(status == Some(2) && error.contains("--keep"), "{error}");
-    let (status, report, error) = recover(&cluster.nodes[0], &["--keep", "m1"]);
+    let (status, _, error) = recover(&cluster.nodes[0], &["--keep", "m1"]);
+    assert!(
+        status == Some(2) && error.contains("--give-up-only-replicas"),
+        "{error}"
+    );
+    let (status, report, error) = recover(&cluster.nodes[0], &["--keep", "m1", "--give-up-only-replicas"]);
     assert_eq!(status, Some(0), "{error}");
     let incarnation = report
         .split("--incarnation ")

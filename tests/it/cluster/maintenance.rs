@@ -48,6 +48,20 @@ fn members_find_each_other_after_all_addresses_changed() {
         cluster.anywhere(&[0], &format!("ALTER REPLICA m{number} AT '{address}'"));
     }
     cluster.until_healthy(&ALL);
+
+    // Each member takes the address of the next one.
+    let mut swapped = addresses.clone();
+    swapped.rotate_left(1);
+    cluster.move_to(&swapped);
+    cluster.wait_for("both others are found", &[0], "INFO FOR HEALTH", |health| {
+        health.matches("responds at").count() == 2
+    });
+    for number in [1, 2] {
+        cluster.anywhere(&[0], &format!("ALTER REPLICA m{number} AT '{}'", swapped[number]));
+    }
+    cluster.until_healthy(&ALL);
+    let (status, refusal) = cluster.verdict(0, &format!("ALTER REPLICA m1 AT '{}'", swapped[2]));
+    assert!(status != 200 && refusal.contains("already the address"), "{refusal}");
 }
 
 #[test]

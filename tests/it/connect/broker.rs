@@ -67,6 +67,16 @@ impl Broker {
         }
     }
 
+    /// A node that the caller owns.
+    pub fn at(node: &Process) -> Self {
+        Self {
+            node: None,
+            mock: None,
+            properties: vec![("bootstrap.servers".into(), node.bootstrap())],
+            prefix: String::new(),
+        }
+    }
+
     /// Apache Kafka, for tests with transactions.
     pub fn apache(kafka: &Kafka) -> Self {
         Self {

@@ -59,6 +59,7 @@ fn a_batch_with_a_new_header_is_stored_with_it() {
             resumes: false,
             min_in_sync: 0,
             owner: None,
+            first_offset: None,
         }],
     });
     let command = Payload::new(

@@ -56,7 +56,7 @@ pub(super) async fn admit(
         match outcome {
             _ if is_refused(&outcome, newest) && !is_final(&target) => {
                 if let Ok(header) = BatchHeader::parse(&sent)
-                    && let Some(batch) = Sequenced::new(target.partition, &header)
+                    && let Some(batch) = Sequenced::new(&target.topic, target.partition, &header)
                 {
                     call.peer.refused_batches.refused(batch);
                 }
@@ -70,7 +70,7 @@ pub(super) async fn admit(
                 refuse(call, response, &target, unknown_producer(&batch.header));
             }
             Ok(batch) if must_redirect(call, acks, &target, &batch) => {
-                let sequenced = Sequenced::new(batch.partition, &batch.header).into_iter();
+                let sequenced = Sequenced::new(&target.topic, batch.partition, &batch.header).into_iter();
                 sequenced.for_each(|batch| call.peer.refused_batches.refused(batch));
                 refuse(call, response, &target, ResponseError::NotLeaderOrFollower.into());
                 redirected.push(target);
@@ -96,8 +96,8 @@ fn must_redirect(call: &KafkaCall, acks: i16, target: &Target, batch: &AppendBat
     })
 }
 
-/// Handles a producer that may have written to a dropped topic of this name, or to a store that this store has
-/// replaced. Such a producer continues its old sequence numbers. If `batch` may be the producer's first batch in this
+/// Handles a producer that may have written to a dropped topic of this name, to a log that was given up, or to a
+/// store that this store has replaced. It continues its old sequence numbers. If `batch` may be its first batch in this
 /// partition, sets `batch.resumes`, which lets it start at any sequence number.
 fn resume_earlier_producer(
     call: &KafkaCall,
@@ -108,9 +108,10 @@ fn resume_earlier_producer(
     let producer = batch.header.producer_id;
     let predecessor = match target.topic.previous {
         Some(previous) if producer < previous.producers => Some(Predecessor::Topic(previous.topic)),
-        _ => (producer < state.first_producer_id()).then_some(Predecessor::Store),
+        _ if target.topic.gaps.may_resume(batch.partition.index, producer) => Some(Predecessor::Lost),
+        _ => (producer < state.first_producer_id()).then_some(Predecessor::Lost),
     };
-    let sequenced = Sequenced::new(batch.partition, &batch.header);
+    let sequenced = Sequenced::new(&target.topic, batch.partition, &batch.header);
     let mut is_gap_retriable = false;
     if let Some((sequenced, predecessor)) = sequenced.zip(predecessor) {
         let refused_batches = &call.peer.refused_batches;

@@ -70,7 +70,7 @@ pub(super) fn defer(call: &KafkaCall, rest: &mut [(ReceivedBatch, Result<AppendB
         let (Ok(batch), Some(_)) = (&*outcome, item.encoding) else {
             continue;
         };
-        if let Some(sequenced) = Sequenced::new(batch.partition, &batch.header) {
+        if let Some(sequenced) = Sequenced::new(&item.target.topic, batch.partition, &batch.header) {
             call.peer.refused_batches.refused(sequenced);
             deferred.push(sequenced);
         }

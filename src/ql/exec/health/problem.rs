@@ -13,8 +13,9 @@ pub(super) enum Severity {
     Warning,
 }
 
-/// The kind of a problem. The names are part of the response, and docs/reference/health.md lists them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::EnumIter)]
+/// The kind of a problem, with the critical ones first and worst first. The names are part of the response, and
+/// docs/reference/health.md lists them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, strum::EnumIter)]
 #[strum(serialize_all = "snake_case")]
 pub(super) enum ProblemCode {
     NoMajority,

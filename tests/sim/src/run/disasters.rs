@@ -10,6 +10,7 @@
 mod operator;
 mod ordinary;
 mod procedures;
+mod veterans;
 mod witness;
 
 use super::{befall, heal};
@@ -53,6 +54,7 @@ fn form(operator: &mut Operator, disasters: &Disasters) -> Done {
 fn survive(operator: &mut Operator, disaster: &Disaster, is_ordinary: bool) -> Done {
     let clients = operator.clients.clone();
     let admin = is_ordinary.then(|| operator.world.clients.spawn(admin::run(clients.clone())));
+    operator.enlist_veterans();
     if is_ordinary {
         let faults = Plan {
             episodes: disaster.faults.clone(),
@@ -63,6 +65,7 @@ fn survive(operator: &mut Operator, disaster: &Disaster, is_ordinary: bool) -> D
         heal(operator.world, &faults);
         operator.wait_until_all_serve()?;
     }
+    operator.enlist_veterans();
     let (mut victims, survivors) = choose_victims(operator, disaster.loss);
     let history = &clients.endpoints.history;
     history.note(format_args!("operator: {disaster:?} spares {survivors:?}"));
@@ -96,6 +99,7 @@ fn survive(operator: &mut Operator, disaster: &Disaster, is_ordinary: bool) -> D
             if disaster.change.is_none() {
                 operator.check_drop_during_absence()?;
             }
+            operator.cancel_give_ups()?;
             operator.drop_and_bring_back(victims[0], ids[0])?;
         }
         Loss::DroppedMembers => operator.continue_without_dropped(&victims)?,
@@ -118,6 +122,7 @@ fn survive(operator: &mut Operator, disaster: &Disaster, is_ordinary: bool) -> D
     }
     if !matches!(disaster.loss, Loss::Nothing | Loss::SinceSnapshots | Loss::Record) {
         operator.give_up_lost_ranges()?;
+        operator.check_veterans()?;
     }
     operator.replace_lost_members()?;
     operator.check_ordinary()

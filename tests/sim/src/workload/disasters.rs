@@ -2,6 +2,7 @@
 //! [the invariant](crate::invariants::survival) what was acknowledged.
 
 pub mod admin;
+pub mod veterans;
 
 use super::fetches::fetch_request;
 use super::{Clients, groups, producer};
@@ -141,7 +142,11 @@ pub fn decode(batches: Bytes, records: &mut Records) -> Option<i64> {
     for batch in split_batches(batches) {
         let (header, batch) = batch.expect("an intact batch");
         let mut reader = RecordReader::new(&batch, 1 << 20).expect("an intact batch");
-        while let Some(record) = reader.next().expect("an intact record") {
+        while let Some(record) = reader
+            .next()
+            .expect("an intact record")
+            .filter(|_| !header.is_control())
+        {
             let value = String::from_utf8_lossy(record.value.unwrap_or_default());
             let serial = value.strip_prefix("0 ").and_then(|serial| serial.parse().ok());
             let serial = serial.expect("a record of these producers");

@@ -12,10 +12,25 @@ pub struct StatementError {
     pub message: String,
     /// Whether the store has refused the statement for good. Otherwise it may have taken effect, or succeed later.
     pub is_final: bool,
+    /// Whether the statement may have taken effect.
+    pub is_unknown: bool,
 }
 
 /// Runs a script once on a member, and returns the value of its last statement.
 pub async fn execute(endpoints: &Endpoints, node: usize, script: &str) -> Result<Value, StatementError> {
+    let result = outcome(endpoints, node, script).await.map(|outcome| match outcome {
+        Outcome::Value(value) => value,
+        _ => Value::None,
+    });
+    let shown = result.as_ref().map(Value::to_string).map_err(|error| &error.message);
+    endpoints
+        .history
+        .note(format_args!("operator: at {node}, {script}: {shown:?}"));
+    result
+}
+
+/// Runs a script once on a member, and returns the outcome of its last statement.
+pub async fn outcome(endpoints: &Endpoints, node: usize, script: &str) -> Result<Outcome, StatementError> {
     let text = script.to_owned();
     let response = endpoints.ask(node, move |life: Life| async move {
         let node = life.node();
@@ -27,25 +42,19 @@ pub async fn execute(endpoints: &Endpoints, node: usize, script: &str) -> Result
         let caller = Caller::new(Subject::Anonymous, origin);
         Some(engine.execute(caller, text.into(), Default::default()).await)
     });
-    let result = match response.await {
-        Ok(Some(Ok(mut outcomes))) => match outcomes.pop() {
-            Some(Outcome::Value(value)) => Ok(value),
-            _ => Ok(Value::None),
-        },
+    match response.await {
+        Ok(Some(Ok(mut outcomes))) => Ok(outcomes.pop().unwrap_or(Outcome::Done)),
         Ok(Some(Err(error))) => Err(StatementError {
             message: error.to_string(),
             is_final: !matches!(error.code(), Code::Retry | Code::Unknown | Code::Unavailable),
+            is_unknown: error.code() == Code::Unknown,
         }),
-        Ok(None) | Err(_) => Err(StatementError {
+        lost => Err(StatementError {
             message: "no response".to_owned(),
             is_final: false,
+            is_unknown: lost.is_err(),
         }),
-    };
-    let shown = result.as_ref().map(Value::to_string).map_err(|error| &error.message);
-    endpoints
-        .history
-        .note(format_args!("operator: at {node}, {script}: {shown:?}"));
-    result
+    }
 }
 
 /// Repeats a script on any member, until its result is final.

@@ -6,6 +6,7 @@ use crate::plan::disasters::Disasters;
 use crate::run::{pass, step};
 use crate::workload::Clients;
 use crate::workload::disasters::admin::{self, DATABASE};
+use crate::workload::disasters::veterans::Veterans;
 use crate::workload::statements::{StatementError, complete, execute};
 use crate::world::World;
 use cluster::catalog::{CatalogState, Topic};
@@ -35,6 +36,7 @@ pub struct Operator<'a> {
     pub revived: BTreeSet<String>,
     /// The ranges whose loss the operator has confirmed with `--give-up-only-replicas`.
     pub confirmed_ranges: BTreeSet<RangeId>,
+    pub veterans: Vec<Arc<Veterans>>,
 }
 
 /// The name of the member on a machine. Its successors get the same name and address.
@@ -55,6 +57,7 @@ impl<'a> Operator<'a> {
             has_new_incarnation: false,
             revived: BTreeSet::new(),
             confirmed_ranges: BTreeSet::new(),
+            veterans: Vec::new(),
         }
     }
 

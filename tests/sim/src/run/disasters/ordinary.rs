@@ -6,7 +6,7 @@ use crate::invariants::survival::{Records, TopicHistory};
 use crate::workload::Clients;
 use crate::workload::disasters::admin::{self, SCRATCH};
 use crate::workload::disasters::{client, commit, committed, consume, group_ids, produce};
-use cluster::catalog::Topic;
+use cluster::catalog::{Gaps, Topic};
 use futures::future::join_all;
 use ql::Value;
 use std::collections::BTreeSet;
@@ -235,7 +235,9 @@ async fn check_groups(clients: Clients, history: TopicHistory) -> Done {
             }
             clients.endpoints.pause(200).await;
         };
-        if committed(&mut client, topic, &group).await != serial {
+        let stored = committed(&mut client, topic, &group).await;
+        let is_behind_gap = stored > serial && stored % Gaps::STEP == 0;
+        if stored != serial && !is_behind_gap {
             return fail(format!(
                 "a commit in {} is acknowledged, but not stored",
                 topic.full_name()

@@ -5,6 +5,7 @@ use crate::node::Node;
 use crate::run::disasters::operator::{Done, Operator, PATIENCE_MS};
 use crate::run::disasters::witness::witness;
 use crate::workload::disasters::{GROUP, group_ids};
+use crate::workload::statements::execute;
 use cluster::catalog::RangeRow;
 use std::sync::Arc;
 use storage::ids::RangeId;
@@ -32,19 +33,39 @@ impl Operator<'_> {
             lost.retain(|row| self.is_in_use(row.id));
             if !lost.is_empty() {
                 lost.iter().for_each(|row| self.accept_loss_of(row));
-                let ids = Vec::from_iter(lost.iter().map(|row| row.id.to_string()));
-                let catalog = self.catalog();
-                self.must(&format!("ALTER STORE GIVE UP RANGE {}", ids.join(", ")))?;
-                // Groups move to the new start of a lost partition, and may have committed until just now.
-                let is_lost = |range| lost.iter().any(|row| row.id == range);
-                for topic in catalog.topics().filter(|topic| is_lost(topic.partitions[0])) {
-                    for group in group_ids(GROUP, topic) {
-                        self.clients.survival(|survival| survival.give_up_commit(topic, &group));
-                    }
+                let ids = Vec::from_iter(lost.iter().map(|row| row.id));
+                self.watch_veterans(&ids);
+                let statement = give_up(&ids);
+                if self.one_in(2) {
+                    self.interrupt(&statement)?;
                 }
+                self.must(&statement)?;
             }
         }
         Ok(())
+    }
+
+    /// Begins to give up the ranges of a member that is only away, and thinks better of it. Nothing may be lost.
+    pub fn cancel_give_ups(&mut self) -> Done {
+        let ids = Vec::from_iter(self.lost_ranges().iter().map(|row| row.id));
+        if !ids.is_empty() {
+            let _ = self.run_at(
+                self.clients.endpoints.some(),
+                &format!("BEGIN; {}; CANCEL", give_up(&ids)),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Types a statement, and loses its member at some point.
+    fn interrupt(&mut self, statement: &str) -> Done {
+        let (node, statement) = (self.clients.endpoints.pick(&self.serving()), statement.to_owned());
+        self.world.operate(move |endpoints| async move {
+            let _ = execute(&endpoints, node, &statement).await;
+        });
+        self.pass(self.clients.endpoints.any(3_000))?;
+        self.world.kill(node, false, false);
+        self.start(&[node])
     }
 
     fn is_in_use(&self, range: RangeId) -> bool {
@@ -113,6 +134,11 @@ impl Operator<'_> {
         }
         self.may_have_lost = true;
     }
+}
+
+fn give_up(ranges: &[RangeId]) -> String {
+    let ids = Vec::from_iter(ranges.iter().map(RangeId::to_string));
+    format!("ALTER STORE GIVE UP RANGE {}", ids.join(", "))
 }
 
 /// The entry at index 0, which each founder writes by itself, does not count.
