@@ -1,6 +1,6 @@
 //! Starts and checks [the clients that live through a give-up](crate::workload::disasters::veterans).
 
-use super::operator::{Done, Operator, fail};
+use super::operator::{Done, Operator, PATIENCE_MS, fail};
 use crate::workload::disasters::veterans::Veterans;
 use crate::workload::disasters::{client, consume};
 use storage::ids::RangeId;
@@ -44,6 +44,11 @@ impl Operator<'_> {
             };
             let name = format!("{}/{partition}", topic.full_name());
             let first = row.gaps.first_offset(partition);
+            // On each new connection, the producer's first batch waits 30 s for earlier ones.
+            let deadline = self.world.now + 2 * PATIENCE_MS;
+            while veterans.log.lock().produced < first && self.world.now < deadline {
+                self.pass(500)?;
+            }
             self.wait(|_| Ok((veterans.log.lock().produced < first).then(|| format!("{name} lacks its producer"))))?;
             let mut client = client(&self.clients, "checker");
             let read = async move { consume(&mut client, &topic, partition).await };

@@ -207,13 +207,16 @@ impl Veterans {
         let run = async |script: String| outcome(endpoints, endpoints.some(), &script).await;
         let topic = self.topic.full_name();
         let source = format!("{topic} PARTITION {} FOR CONSUMER '{name}'", self.partition);
-        // A recovery may forget the declaration.
-        let define = format!("DEFINE GROUP IF NOT EXISTS '{name}' ON TOPIC {topic} ACK DEADLINE 2s IN FLIGHT 1000;");
-        let define = if name == QUEUE { &define[..] } else { "" };
+        let define = format!("DEFINE GROUP '{name}' ON TOPIC {topic} ACK DEADLINE 2s IN FLIGHT 1000");
+        let mut must_define = name == QUEUE;
         let mut may_have_missed = false;
         loop {
             self.pause().await;
-            let (records, next, notes) = match run(format!("{define} READ FROM {source} LIMIT 1000")).await {
+            if must_define {
+                must_define = run(define.clone()).await.is_err_and(|error| !error.is_final);
+                continue;
+            }
+            let (records, next, notes) = match run(format!("READ FROM {source} LIMIT 1000")).await {
                 Ok(Outcome::Records {
                     records, next, notes, ..
                 }) => (records, next, notes),
@@ -222,6 +225,8 @@ impl Veterans {
                     continue;
                 }
             };
+            // A recovery may forget the declaration.
+            must_define = name == QUEUE && records.iter().any(|record| !record.fields.contains_key("deliveries"));
             for note in notes {
                 if matches!(note, Note::Lapsed { passed_over, .. } if passed_over > Gaps::STEP as u64 / 2) {
                     self.fault(note.to_string());

@@ -63,7 +63,7 @@ impl Operator<'_> {
         self.world.operate(move |endpoints| async move {
             let _ = execute(&endpoints, node, &statement).await;
         });
-        self.pass(self.clients.endpoints.any(3_000))?;
+        self.pass(self.clients.endpoints.any(6_000))?;
         self.world.kill(node, false, false);
         self.start(&[node])
     }
