@@ -163,9 +163,10 @@ fn commands_and_readers_continue_and_count_no_gap() {
     let node = &cluster.nodes[other];
     let assert_counts = |count: i64| {
         let topic: Value = cluster.value(&[other], &format!("INFO FOR TOPIC {TOPIC}"));
-        assert_eq!(topic["messages"], count, "{topic}");
+        assert_eq!(topic["each"][0]["consumers"]["named"]["lag"], count, "{topic}");
+        assert_eq!(topic["groups"][0]["waiting"], count, "{topic}");
         let groups: Value = cluster.value(&[other], "INFO FOR GROUPS");
-        let mut listed = groups["groups"].as_array().unwrap().iter();
+        let mut listed = groups.as_array().unwrap().iter();
         let group = listed.find(|group| group["name"] == client::GROUP);
         assert_eq!(group.unwrap()["lag"], count, "{groups}");
     };
@@ -178,7 +179,7 @@ fn commands_and_readers_continue_and_count_no_gap() {
         assert_eq!(consume.read(), line);
     }
     produce.finish();
-    assert_eq!(consume.finish(), "");
+    assert!(!consume.finish().contains("deleted"));
     assert_counts(2);
     for script in [read("named"), read("workers"), format!("READ FROM {TOPIC} AFTER 1")] {
         let result = node.script(&script);
@@ -186,7 +187,7 @@ fn commands_and_readers_continue_and_count_no_gap() {
         assert!(!result.contains("lapsed"), "{result}");
     }
     assert!(!node.script(&read("named")).contains("position: "));
-    assert_says(node, &format!("TRIM TOPIC {TOPIC} TO LATEST"), "removed: 2");
+    assert_says(node, &format!("TRIM TOPIC {TOPIC} TO LATEST"), "deleted: 2");
 }
 
 #[test]

@@ -26,6 +26,8 @@ use tokio::time::timeout;
 const SETUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of requests that wait for a rebalance, in milliseconds. It is longer than a session.
 const REBALANCE_TIMEOUT: u64 = 8_000;
+/// The trace shows the end of each pause that is longer, in milliseconds.
+const LONG_PAUSE: u64 = 10_000;
 /// The longest pause before a retry, in milliseconds.
 const BACKOFF: u64 = 150;
 
@@ -211,6 +213,11 @@ impl Client {
         } else if self.pinned.is_none() {
             self.failed = None;
             let pause = endpoints.history.now() - since;
+            if pause > LONG_PAUSE {
+                endpoints
+                    .history
+                    .note(format_args!("{}: has waited for {pause} ms", self.name));
+            }
             // A client can wait out the failover at a live member, and then ask the frozen one for the new leader.
             // Only its own timeout ends that second wait, so the two add up.
             let failover = std::mem::take(&mut self.before_lost_lookup).min(self.clients.plan.extra_lease());
