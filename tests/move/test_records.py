@@ -155,12 +155,30 @@ class Records(MoveCase):
         self.assert_lines(self.move("plan"), "differs .*replayed.*older than retention.ms")
         self.kafka.commit("lagging", "replayed", 2)
         self.kafka.commit("current", "replayed", 3)
-        for command in "copy", "finish":
-            self.assert_lines(self.move(command), "differs .*replayed.*older than retention.ms")
+        self.assert_lines(self.move("copy"), "differs .*replayed.*older than retention.ms")
+        output = self.refused("finish", "blocks +group lagging: .*replayed.*retention.ms")
+        self.assertNotIn("group current", output)
+        self.assertEqual(self.store.topics(), set())
+        self.kafka.commit("lagging", "replayed", 3)
+        self.assert_lines(self.move("finish"), "differs .*replayed.*older than retention.ms")
         until("the record expires", lambda: self.copies()[0]["stored"][0]["start"] == 3)
+        self.kafka.commit("lagging", "replayed", 2)
         output = self.move("verify")
         self.assert_lines(output, "differs group lagging: .*replayed")
         self.assertNotIn("group current", output)
+
+    def test_finish_refuses_while_retention_would_delete_unread_records(self):
+        self.kafka.create("old")
+        self.kafka.end("old", self.kafka.begin("old", numbered(1)).abort_transaction)
+        self.kafka.produce("old", [{"value": "old", "timestamp": 1000}])
+        self.kafka.create("large", {"retention.bytes": 20_000})
+        self.kafka.produce("large", numbered(50, size=1000))
+        for topic in ["old", "large"]:
+            self.kafka.commit(f"behind-{topic}", topic, 0)
+        self.refused("finish", "blocks .*behind-old.*retention.ms", "blocks .*behind-large.*retention.bytes")
+        self.kafka.alter("old", "retention.ms", "-1")
+        self.kafka.alter("large", "retention.bytes", "-1")
+        self.finish_and_compare()
 
     def test_a_setting_that_the_store_refuses_is_named(self):
         self.store = Store(self.stack, size=3)

@@ -1,20 +1,50 @@
-//! Warns if the store's retention will delete records sooner than Kafka. Kafka deletes only whole segments, so it may
+//! Finds records that the store's retention will delete sooner than Kafka. Kafka deletes only whole segments, so it may
 //! still have records that are past their retention.
 
 use super::reader::{FetchSize, Span, SpanEvent, SpanReader};
 use super::survey::{Survey, SurveyedTopic};
 use super::{Migrator, StepError};
-use migration_api::ReadPosition;
+use migration_api::{ReadPosition, Source};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many offsets from a partition's start are searched for its first record. Transaction markers and aborted records
 /// may come before that record.
 const FIRST_OFFSETS: i64 = 100;
+
+/// A topic's name, and the index of a partition.
+type Partition<'a> = (&'a str, usize);
 
 /// The unfinished topics whose records are deleted by the setting `limit`.
 fn limited<'a>(survey: &'a Survey, limit: &'a str) -> impl Iterator<Item = &'a SurveyedTopic> {
     survey
         .pending()
         .filter(|topic| topic.has_policy("delete") && topic.number(limit) >= Some(0))
+}
+
+/// Whether a record of `topic` with this timestamp is past the topic's `retention.ms`.
+fn is_expired(survey: &Survey, topic: &str, timestamp: i64) -> bool {
+    let retention_ms = survey.topics[topic].number("retention.ms");
+    retention_ms.is_some_and(|ms| (0..survey.started_ms - ms).contains(&timestamp))
+}
+
+/// For each partition of a topic in which a group has committed offsets: the lowest offset from which a group will
+/// read, and that group. A group reads a partition without a committed offset from its start.
+fn slowest_groups<'s>(survey: &Survey, source: &'s Source) -> BTreeMap<Partition<'s>, (i64, &'s str)> {
+    let mut slowest = BTreeMap::new();
+    for (group, committed) in &source.groups {
+        let offsets: BTreeMap<_, _> = committed
+            .iter()
+            .map(|of| ((of.topic.as_str(), of.partition as usize), of.offset))
+            .collect();
+        for name in BTreeSet::from_iter(offsets.keys().map(|(name, _)| *name)) {
+            for index in 0..survey.topics.get(name).map_or(0, |topic| topic.kafka.partitions.len()) {
+                let own = (offsets.get(&(name, index)).copied().unwrap_or(0), group.as_str());
+                let lowest = slowest.entry((name, index)).or_insert(own);
+                *lowest = own.min(*lowest);
+            }
+        }
+    }
+    slowest
 }
 
 impl Migrator {
@@ -37,30 +67,80 @@ impl Migrator {
         })
     }
 
-    /// Checks the first record of each partition in the store, after a round of copying.
-    pub(super) fn warn_of_expired_copies(&self, survey: &Survey) -> Result<(), StepError> {
+    /// Checks the first record of each partition in the store, after a round of copying. Returns the partitions that
+    /// begin with an expired record.
+    pub(super) fn warn_of_expired_copies<'s>(&self, survey: &'s Survey) -> Result<BTreeSet<Partition<'s>>, StepError> {
         self.warn_of_sizes(survey);
         let spans: Vec<_> = limited(survey, "retention.ms")
             .flat_map(SurveyedTopic::copied_spans)
             .collect();
+        let mut expired = BTreeSet::new();
         for ((_, span), read) in spans.iter().zip(self.store.read_records(&spans, ReadPosition::First)?) {
-            if let Some(first) = read.record {
-                self.warn_if_expired(survey, span, first.timestamp);
+            if read
+                .record
+                .is_some_and(|first| self.warn_if_expired(survey, span, first.timestamp))
+            {
+                expired.insert((span.topic, span.partition));
             }
         }
-        Ok(())
+        Ok(expired)
     }
 
-    fn warn_if_expired(&self, survey: &Survey, span: &Span<'_>, timestamp: i64) {
+    /// Blocks the cut-over if a group of `source` has unread records that are beyond a retention limit in the store.
+    pub(super) fn check_unread(&self, survey: &Survey, source: &Source) -> Result<(), StepError> {
+        let expired = self.warn_of_expired_copies(survey)?;
+        let slowest = slowest_groups(survey, source);
+        let unread = |limit| {
+            let spans = limited(survey, limit).flat_map(SurveyedTopic::copied_spans);
+            spans.filter_map(|(id, span)| {
+                let from = span.from.max(slowest.get(&(span.topic, span.partition))?.0);
+                Some((id, Span { from, ..span }))
+            })
+        };
+        let blocks = |span: &Span<'_>, limit: &str| {
+            let (_, group) = slowest[&(span.topic, span.partition)];
+            self.report.blocks(format!(
+                "group {group}: it has not read records of {} that are beyond {limit}, and the store would delete \
+                 them. In Kafka, raise that setting, let the group catch up, or delete the group",
+                span.topic
+            ));
+        };
+
+        let old = unread("retention.ms").filter(|(_, span)| expired.contains(&(span.topic, span.partition)));
+        let spans = Vec::from_iter(old);
+        self.store.read_spans(spans.clone(), |index, header, _| {
+            let (_, span) = &spans[index];
+            if is_expired(survey, span.topic, header.max_timestamp) {
+                blocks(span, "retention.ms");
+            }
+            // Later batches stay at least as long as the first.
+            Ok(false)
+        })?;
+
+        let spans = Vec::from_iter(unread("retention.bytes"));
+        let mut sizes = vec![0; spans.len()];
+        self.store.read_spans(spans.clone(), |index, _, batch| {
+            let (_, span) = &spans[index];
+            sizes[index] += batch.len() as i64;
+            let fits = Some(sizes[index]) <= survey.topics[span.topic].number("retention.bytes");
+            if !fits {
+                blocks(span, "retention.bytes");
+            }
+            Ok(fits)
+        })
+    }
+
+    /// Returns whether it has warned.
+    fn warn_if_expired(&self, survey: &Survey, span: &Span<'_>, timestamp: i64) -> bool {
         let name = span.topic;
-        if let Some(retention_ms) = survey.topics[name].number("retention.ms")
-            && (0..survey.started_ms - retention_ms).contains(&timestamp)
-        {
+        let warns = is_expired(survey, name, timestamp);
+        if warns {
             self.report.differs(format!(
-                "topic {name}: the store deletes its records that are older than retention.ms sooner than Kafka. If a \
-                 group still needs them, raise that setting before `finish`"
+                "topic {name}: the store deletes its records that are older than retention.ms sooner than Kafka. To \
+                 keep them, raise that setting. `finish` refuses while a group has not read them"
             ));
         }
+        warns
     }
 
     fn warn_of_sizes(&self, survey: &Survey) {

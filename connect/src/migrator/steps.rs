@@ -74,10 +74,10 @@ impl Migrator {
         let mut first_request = None;
         let migrated = repeat(|| {
             let (mut survey, source) = self.resurvey(&first, &groups)?;
-            self.dry_run(source)?;
+            self.dry_run(source.clone())?;
             self.round(&mut survey)?;
             self.check_keys(&mut survey)?;
-            self.warn_of_expired_copies(&survey)?;
+            self.check_unread(&survey, &source)?;
             let (_, mut source) = self.resurvey(&first, &groups)?;
             self.report.check()?;
             // Request the cut-over with the store's topic ids from `survey`, because those are the copies that were

@@ -92,35 +92,50 @@ impl StoreClient {
         Ok(())
     }
 
-    /// A hash of all records that the store has in each span.
-    fn digests(&self, mut spans: Vec<CopiedSpan<'_>>) -> Result<Vec<u64>, StepError> {
-        let mut digests = vec![0; spans.len()];
+    /// Calls `visit` for each batch that the store has in each span, with the span's index. A span ends early if
+    /// `visit` returns `false`.
+    pub fn read_spans(
+        &self,
+        mut spans: Vec<CopiedSpan<'_>>,
+        mut visit: impl FnMut(usize, &BatchHeader, Bytes) -> Result<bool, StepError>,
+    ) -> Result<(), StepError> {
         loop {
             let unread = spans.iter().enumerate().filter(|(_, (_, span))| span.from < span.to);
             let (indexes, parts): (Vec<_>, Vec<_>) = unread
                 .map(|(index, copied)| (index, part(copied, ReadPosition::From(copied.1.from))))
                 .unzip();
             if parts.is_empty() {
-                return Ok(digests);
+                return Ok(());
             }
             self.read_parts(&parts, |number, _, batches| {
                 let (_, span) = &mut spans[indexes[number]];
-                let digest = &mut digests[indexes[number]];
-                let wanted = span.from..span.to;
-                span.from = span.to;
+                let from = std::mem::replace(&mut span.from, span.to);
                 for batch in split_batches(batches) {
                     let (header, batch) = batch.map_err(undecodable)?;
-                    for record in fingerprints(batch)?
-                        .iter()
-                        .filter(|record| wanted.contains(&record.offset))
-                    {
-                        record.add_to(digest);
+                    if !visit(indexes[number], &header, batch)? {
+                        span.from = span.to;
+                        break;
                     }
-                    span.from = (wanted.start + 1).max(header.base_offset.0 + header.offset_count());
+                    span.from = (from + 1).max(header.base_offset.0 + header.offset_count());
                 }
                 Ok(())
             })?;
         }
+    }
+
+    /// A hash of all records that the store has in each span.
+    fn digests(&self, spans: Vec<CopiedSpan<'_>>) -> Result<Vec<u64>, StepError> {
+        let mut digests = vec![0; spans.len()];
+        self.read_spans(spans.clone(), |index, _, batch| {
+            let (_, span) = spans[index];
+            let records = fingerprints(batch)?;
+            let wanted = records
+                .iter()
+                .filter(|record| (span.from..span.to).contains(&record.offset));
+            wanted.for_each(|record| record.add_to(&mut digests[index]));
+            Ok(true)
+        })?;
+        Ok(digests)
     }
 }
 
