@@ -80,11 +80,13 @@ impl Backup {
         }
         let is_running = self.broker.catalog().view().backup_schedule().is_some();
         if is_running && history.last_header.store == self.store_id() {
+            let failed = |error| BackupError::Invalid(format!("{}; the repair has failed: {error}", found.join("; ")));
             let mut lacks_manifest = history.newest.damage.is_some();
             for number in damage.manifests.into_keys() {
-                lacks_manifest |= separate_damage(mirror::repair(bucket, number).await)?.is_err();
+                let repaired = separate_damage(mirror::repair(bucket, number).await);
+                lacks_manifest |= repaired.map_err(failed)?.is_err();
             }
-            let objects = Vec::from_iter(repair::objects(self, kept, runs).await?);
+            let objects = Vec::from_iter(repair::objects(self, kept, runs).await.map_err(failed)?);
             let outcome = if objects.is_empty() && !lacks_manifest {
                 "all of this is repaired now, so run the check again"
             } else {

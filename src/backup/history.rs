@@ -3,7 +3,7 @@
 use crate::blocking;
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result};
-use crate::listing::last_manifest;
+use crate::listing::{last_manifest, newest_manifest};
 use crate::manifest::{Header, Manifest, ManifestId, manifest_name};
 use crate::restore_point::RestorePoint;
 use futures::{StreamExt, stream};
@@ -98,7 +98,7 @@ impl History {
 
     /// Reads the history. Returns `None` if the bucket has no manifest.
     pub async fn find(bucket: &Bucket) -> Result<Option<Self>> {
-        let Some(last_number) = last_manifest(bucket, None).await? else {
+        let Some(last_number) = newest_manifest(bucket).await? else {
             return Ok(None);
         };
         let mut last_header = None;

@@ -247,20 +247,19 @@ async fn write(
     parts: Vec<Bytes>,
     attempts: usize,
 ) -> Result<()> {
-    let mut failure = BackupError::unavailable("the bucket refused an object because of a conflict");
+    let mut result = Ok(());
     for _ in 0..attempts {
         let begun = Instant::now();
         match bucket.put(&object.name(), parts.clone(), WriteMode::Overwrite).await {
-            Ok(true) => {
+            Ok(_) => {
                 size.note_write(parts.iter().map(|part| part.len() as u64).sum(), begun.elapsed());
                 return Ok(());
             }
-            Ok(false) => {}
-            Err(error) => failure = error,
+            Err(error) => result = Err(error),
         }
         size.note_failure();
     }
-    Err(failure)
+    result
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::bucket::{NamePage, ObjectStorage, StoredObject, WriteMode};
 use crate::error::{BackupError, Result};
 use crate::proxy::{ProxyBypass, log_proxies};
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 use futures::{StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
@@ -15,7 +15,9 @@ use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{ClientConfigKey, Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{
+    BackoffConfig, ClientConfigKey, Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, RetryError,
+};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
@@ -88,12 +90,18 @@ fn connect(url: &Url, timeout: &str) -> object_store::Result<Box<dyn ObjectStore
     let retry = RetryConfig {
         max_retries: 4,
         retry_timeout: Duration::from_secs(10),
-        ..RetryConfig::default()
+        // The retries must span more than a second, because R2 accepts only one write a second for each name.
+        backoff: BackoffConfig {
+            init_backoff: Duration::from_millis(300),
+            ..BackoffConfig::default()
+        },
     };
+    // Objects are deleted one at a time, and not every compatible server has the endpoint for bulk deletions.
     Ok(match url.scheme() {
         "s3" => Box::new(
             AmazonS3Builder::from_env()
                 .with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), timeout)
+                .with_disable_bulk_delete(true)
                 .with_url(url.as_str())
                 .with_http_connector(ProxyBypass)
                 .with_retry(retry)
@@ -102,7 +110,6 @@ fn connect(url: &Url, timeout: &str) -> object_store::Result<Box<dyn ObjectStore
         "gs" => Box::new(
             GoogleCloudStorageBuilder::from_env()
                 .with_config(GoogleConfigKey::Client(ClientConfigKey::Timeout), timeout)
-                // Objects are deleted one at a time, and not every compatible server has the batch endpoint.
                 .with_disable_bulk_delete(true)
                 .with_url(url.as_str())
                 .with_http_connector(ProxyBypass)
@@ -141,7 +148,7 @@ impl fmt::Debug for Provider {
 impl ObjectStorage for Provider {
     fn put(&self, name: String, parts: Vec<Bytes>, mode: WriteMode) -> BoxFuture<'static, io::Result<bool>> {
         let store = self.store.clone();
-        let mode = match mode {
+        let put_mode = match mode {
             WriteMode::Create => PutMode::Create,
             WriteMode::Overwrite => PutMode::Overwrite,
         };
@@ -151,11 +158,15 @@ impl ObjectStorage for Provider {
                 on_files(move || storage::fs::create_private_dir(&root)).await?;
             }
             match store
-                .put_opts(&name.into(), parts.into_iter().collect(), mode.into())
+                .put_opts(&name.into(), parts.into_iter().collect(), put_mode.into())
                 .await
             {
                 Ok(_) => Ok(true),
-                Err(Error::AlreadyExists { .. }) => Ok(false),
+                Err(Error::AlreadyExists { .. }) if mode == WriteMode::Create => Ok(false),
+                Err(error) if response(&error).is_some_and(demands_checksum) => Err(io::Error::other(format!(
+                    "it needs a checksum with each write, as with Object Lock. \
+                     Start all members with AWS_CHECKSUM_ALGORITHM=sha256. {error}"
+                ))),
                 Err(error) => Err(error.into()),
             }
         })
@@ -166,7 +177,7 @@ impl ObjectStorage for Provider {
         self.run(&self.others, async move {
             match read(&*store, &name.into(), range).await {
                 Ok(bytes) => Ok(Some(bytes)),
-                Err(Error::NotFound { .. }) => Ok(None),
+                Err(error) if is_missing(&error) => Ok(None),
                 Err(error) => Err(error.into()),
             }
         })
@@ -190,10 +201,14 @@ impl ObjectStorage for Provider {
                 on_files(move || list_file_names(&root, directory, &after)),
             );
         }
-        let objects = self.lists.list_with_offset(Some(&directory.into()), &after.into());
+        let objects = self
+            .lists
+            .list_with_offset(Some(&directory.into()), &after.as_str().into());
         let names = objects
-            .take(PAGE_NAMES)
             .map_ok(|meta| String::from(meta.location))
+            // Some servers ignore the offset, and begin with the first name.
+            .try_filter(move |name| ready(*name > after))
+            .take(PAGE_NAMES)
             .boxed();
         self.run(&self.others, async move {
             let names: Vec<_> = names.try_collect().await?;
@@ -211,7 +226,10 @@ impl ObjectStorage for Provider {
         }
         let store = self.store.clone();
         self.run(&self.others, async move {
-            if_found(store.delete(&name.into()).await.map_err(Into::into)).map(drop)
+            match store.delete(&name.into()).await {
+                Err(error) if !is_missing(&error) => Err(error.into()),
+                _ => Ok(()),
+            }
         })
     }
 }
@@ -222,10 +240,32 @@ async fn read(store: &dyn ObjectStore, path: &Path, range: Option<Range<u64>>) -
     };
     match store.get_range(path, range.clone()).await {
         // Providers report a read beyond the end of an object with different errors. Detect that case from the object's
-        // size instead, and return no bytes.
-        Err(_) if store.head(path).await?.size <= range.start => Ok(Bytes::new()),
+        // size instead, and return no bytes. The error of a HEAD request is of no use, because it has no body.
+        Err(_) if store.head(path).await.is_ok_and(|meta| meta.size <= range.start) => Ok(Bytes::new()),
         result => result,
     }
+}
+
+/// The HTTP response that has caused `error`, if there is one.
+fn response(error: &Error) -> Option<&RetryError> {
+    let error: &(dyn std::error::Error + 'static) = error;
+    std::iter::successors(Some(error), |cause| cause.source()).find_map(|cause| cause.downcast_ref())
+}
+
+/// Whether the service itself says that the object does not exist. Status 404 alone may come from a gateway, or mean
+/// that the whole bucket is unknown.
+fn is_missing(error: &Error) -> bool {
+    let has_code = |response: &RetryError| {
+        let body = response.body().unwrap_or_default();
+        body.contains("<Code>NoSuchKey</Code>") || body.contains("<Code>BlobNotFound</Code>")
+    };
+    matches!(error, Error::NotFound { .. }) && response(error).is_none_or(has_code)
+}
+
+/// S3 has no error code of its own for this, but its message names the header that is missing.
+fn demands_checksum(response: &RetryError) -> bool {
+    response.status().is_some_and(|status| status.as_u16() == 400)
+        && response.body().is_some_and(|body| body.contains("Content-MD5"))
 }
 
 fn list_files(root: &std::path::Path, directory: &str) -> io::Result<Vec<StoredObject>> {

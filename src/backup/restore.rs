@@ -9,6 +9,7 @@
 
 mod differences;
 mod download;
+mod expired;
 mod order;
 mod readers;
 mod records;
@@ -18,7 +19,8 @@ pub(crate) use readers::restored_readers;
 
 use crate::error::{BackupError, Result, within};
 use crate::history::{datetime, read_restore_point};
-use crate::manifest::{MANIFESTS, manifest_name};
+use crate::listing::has_manifests;
+use crate::manifest::manifest_name;
 use crate::restore_point::RestorePoint;
 use crate::status::RestoreProgress;
 use crate::{Backup, RETRY_DELAY};
@@ -54,9 +56,8 @@ pub struct RestorePlan {
     pub id: Uuid,
     /// The catalog command that begins the restore.
     pub command: BackupCommand,
-    /// Set if the backup also has an older, dropped topic of the same name: the time of that topic's last restore
-    /// point. The operator may have meant the older topic, unaware that a client recreated it after the drop.
-    pub earlier_topic_ms: Option<i64>,
+    /// The full names of the topics whose retention would delete restored records at once.
+    pub expired: Vec<String>,
     /// The full names that the restored topics get.
     pub topics: BTreeSet<String>,
     /// The group scope and the id of each consumer group whose offsets the restore resets. Empty if the topic is
@@ -84,7 +85,8 @@ impl Backup {
     /// Finds the restore point that `request` asks for, and plans the restore. Changes nothing.
     ///
     /// # Errors
-    /// The bucket has no such restore point or topic, or can't be read.
+    /// The bucket has no such restore point or topic, or can't be read. Or it has several topics of that name, and the
+    /// request has no time.
     pub async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan> {
         let history = self.history_for(request).await?;
         let min_term = history.last_header.term + TERM_MARGIN;
@@ -133,14 +135,13 @@ impl Backup {
             Some(copy) if copy.from != copy.to => BTreeSet::new(),
             _ => readers::groups_in(&read.point, &ids, &self.broker.catalog().view()),
         };
-        let earlier = read
-            .point
-            .dropped_topics()
-            .into_iter()
-            .rfind(|dropped| Some(&dropped.name) == spec.topic.as_ref());
+        let now_ms = self.broker.now_ms();
+        let expired = topics
+            .iter()
+            .filter(|topic| !request.lifts_retention && expired::loses_records(&read.point, topic, now_ms));
         Ok(RestorePlan {
             id: spec.id,
-            earlier_topic_ms: earlier.map(|dropped| dropped.time_ms),
+            expired: expired.map(|topic| topic.full_name()).collect(),
             topics: saved.topics().map(|topic| topic.full_name()).collect(),
             groups,
             command: BackupCommand::BeginRestore { spec, saved, report },
@@ -161,6 +162,17 @@ impl Backup {
         within(self.broker.timing().failover(), "the catalog", proposed)
             .await
             .map(drop)
+    }
+
+    /// Fails with a transient error if this member sees no backup in its bucket.
+    async fn check_bucket(&self) -> Result<()> {
+        if has_manifests(self.bucket()?).await? {
+            return Ok(());
+        }
+        let member = self.name_of(self.broker.node());
+        Err(BackupError::Unavailable(format!(
+            "{member} sees no backup, and may have a different --bucket"
+        )))
     }
 
     /// Repeats a step of a restore while it fails with a transient error. It has no time limit: the caller drops this
@@ -237,18 +249,12 @@ async fn execute(backup: &Arc<Backup>, restore: &Restore) {
 /// its bucket is empty. The restore then waits for an operator to fix the member's configuration.
 async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<RestorePoint> {
     let bucket = backup.bucket().map_err(BackupError::unavailable)?;
-    let wrong_bucket = || {
-        BackupError::Unavailable(format!(
-            "{} has a different --bucket",
-            backup.name_of(backup.broker.node())
-        ))
-    };
     match read_restore_point(bucket, spec.manifest).await {
         Ok(read) if read.damage.is_none() && read.id.checksum != spec.checksum => Err(BackupError::damaged(
             &manifest_name(spec.manifest),
             "is not the expected one",
         )),
-        Err(BackupError::Damaged { .. }) if bucket.list(MANIFESTS).await?.is_empty() => Err(wrong_bucket()),
+        Err(damage @ BackupError::Damaged { .. }) => backup.check_bucket().await.and(Err(damage)),
         read => read?.undamaged(),
     }
 }

@@ -173,6 +173,8 @@ pub struct RestoreStatement {
     pub lifts_retention: bool,
     /// The `SKIP DAMAGED` clause: damaged data in the backup leaves gaps instead of failing the restore.
     pub skips_damaged: bool,
+    /// The `SKIP EXPIRED` clause: the restore goes ahead although retention will delete restored records at once.
+    pub skips_expired: bool,
 }
 
 /// `READ FROM`.

@@ -176,7 +176,8 @@ impl Display for BackupStatement {
                 clause(f, "AT", restore.at)?;
                 clause(f, "AS", restore.new_name.as_ref())?;
                 clause(f, "RETAIN", restore.lifts_retention.then_some("NONE"))?;
-                clause(f, "SKIP", restore.skips_damaged.then_some("DAMAGED"))
+                clause(f, "SKIP", restore.skips_damaged.then_some("DAMAGED"))?;
+                clause(f, "SKIP", restore.skips_expired.then_some("EXPIRED"))
             }
         }
     }

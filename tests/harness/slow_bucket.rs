@@ -1,7 +1,9 @@
-//! An S3 server over a temporary directory, with a latency, a bandwidth and outages on demand. It checks no signature.
+//! An S3 server over a temporary directory, with a latency, a bandwidth, outages and quirks on demand. It checks no
+//! signature, and lacks the bulk deletion DeleteObjects.
 
 use axum::body::{Body, HttpBody};
 use axum::extract::{Query, Request, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::serve::ListenerExt;
@@ -25,6 +27,9 @@ const OBJECT_HEADERS: [(&str, &str); 2] = [("etag", "\"0\""), ("last-modified", 
 /// The number of objects in one page of a listing.
 const PAGE_OBJECTS: usize = 1000;
 
+/// Sees each request first. It may change the request, or return the status and the body of the response.
+type Quirk = Box<dyn FnMut(&mut Parts) -> Option<(u16, &'static str)> + Send>;
+
 /// A running server with one bucket. Dropping it ends the server.
 pub struct SlowBucket {
     _runtime: Runtime,
@@ -43,6 +48,7 @@ struct Link {
     bytes_per_second: Option<u64>,
     busy_until: Option<Instant>,
     is_away: bool,
+    quirk: Option<Quirk>,
     /// The method and the object of each request.
     requests: Vec<(Method, String)>,
     received_bytes: u64,
@@ -82,7 +88,6 @@ impl SlowBucket {
             ("AWS_ENDPOINT", format!("http://{}", self.address)),
             ("AWS_ALLOW_HTTP", "true".to_owned()),
             ("AWS_SKIP_SIGNATURE", "true".to_owned()),
-            ("AWS_DISABLE_BULK_DELETE", "true".to_owned()),
         ]
     }
 
@@ -112,6 +117,11 @@ impl SlowBucket {
         self.server.link.lock().is_away = is_away;
     }
 
+    /// Shows each later request to `quirk`, which may change it, or return the status and the body of its response.
+    pub fn set_quirk(&self, quirk: impl FnMut(&mut Parts) -> Option<(u16, &'static str)> + Send + 'static) {
+        self.server.link.lock().quirk = Some(Box::new(quirk));
+    }
+
     /// The number of requests with this method so far, for the objects whose names begin with `prefix`.
     pub fn requests(&self, method: &str, prefix: &str) -> u64 {
         let link = self.server.link.lock();
@@ -132,12 +142,12 @@ impl SlowBucket {
     }
 }
 
-async fn respond(
-    State(server): State<Arc<Server>>,
-    Query(query): Query<BTreeMap<String, String>>,
-    request: Request,
-) -> Response {
-    let (head, body) = request.into_parts();
+async fn respond(State(server): State<Arc<Server>>, request: Request) -> Response {
+    let (mut head, body) = request.into_parts();
+    if let Some((status, text)) = server.link.lock().quirk.as_mut().and_then(|quirk| quirk(&mut head)) {
+        return (StatusCode::from_u16(status).expect("a status"), text).into_response();
+    }
+    let Query(query) = Query::try_from_uri(&head.uri).expect("a query");
     let name = head.uri.path().splitn(3, '/').nth(2).unwrap_or_default();
     server.link.lock().requests.push((head.method.clone(), name.to_owned()));
     let latency = server.link.lock().latency;
@@ -156,7 +166,7 @@ async fn respond(
         _ => Ok(StatusCode::METHOD_NOT_ALLOWED.into_response()),
     };
     result.unwrap_or_else(|error| match error.kind() {
-        io::ErrorKind::NotFound => StatusCode::NOT_FOUND.into_response(),
+        io::ErrorKind::NotFound => (StatusCode::NOT_FOUND, "<Error><Code>NoSuchKey</Code></Error>").into_response(),
         io::ErrorKind::AlreadyExists => StatusCode::PRECONDITION_FAILED.into_response(),
         _ => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     })

@@ -1,9 +1,10 @@
 //! Finds the restore point for the restore of a topic that may have been dropped.
 
-use crate::error::{BackupError, Result, within};
-use crate::history::{History, LoadedRestorePoint, read_restore_point};
+use crate::error::{BackupError, Result, separate_damage, within};
+use crate::generated::DroppedTopic;
+use crate::history::{History, LoadedRestorePoint, datetime, read_restore_point};
 use crate::restore_point::RestorePoint;
-use crate::{Backup, RestoreRequest};
+use crate::{Backup, RestoreRequest, TopicRestore};
 use cluster::catalog::Topic;
 use std::sync::Arc;
 use storage::ids::TopicId;
@@ -79,26 +80,53 @@ impl Backup {
         };
         let name = names.from.join(".");
         let newest = &history.newest.point;
-        let dropped = newest
-            .dropped_topics()
-            .into_iter()
-            .filter(|dropped| dropped.name == name)
-            .rfind(|dropped| match request.at_ms {
-                Some(at_ms) => at_ms == dropped.time_ms,
-                None => names.find(newest).is_none(),
-            });
+        let mut drops = newest.dropped_topics();
+        drops.retain(|dropped| dropped.name == name);
+        let dropped = match request.at_ms {
+            Some(at_ms) => drops.iter().rfind(|dropped| dropped.time_ms == at_ms).cloned(),
+            None => drops.pop_if(|_| names.find(newest).is_none()),
+        };
         let mut read = match &dropped {
-            Some(dropped) => read_restore_point(self.bucket()?, dropped.manifest).await?,
+            Some(dropped) => self.read_dropped(dropped).await?,
             None => history.at(request.at_ms).await?,
         };
-        if let Some(id) = dropped.as_ref().and_then(|dropped| dropped.closed) {
-            read.point.reopen(TopicId(id))?;
-        } else if let Some(topic) = names.find(&read.point).cloned()
-            && (dropped.is_some() || (request.at_ms.is_none() && self.has_dropped(&read.point, &topic)))
-        {
+        let Some(topic) = names.find(&read.point).cloned() else {
+            return Ok(read);
+        };
+        let may_be_unsaved = match &dropped {
+            Some(dropped) => dropped.closed.is_none(),
+            None => request.at_ms.is_none() && self.has_dropped(&read.point, &topic),
+        };
+        if may_be_unsaved {
             read.point.note_unknown_ends(&topic);
         }
+        if let Some(earlier) = drops.last().filter(|_| request.at_ms.is_none())
+            && !self.is_restored_from(&topic, earlier, names).await?
+        {
+            let newest_ms = dropped.map_or(read.point.header.time_ms, |dropped| dropped.time_ms);
+            return Err(BackupError::Invalid(format!(
+                "the backup has several topics named {name}. Add AT {} for the one that was dropped then, or AT {} for \
+                 the one that was created afterwards. INFO FOR BACKUP lists all drops",
+                datetime(earlier.time_ms),
+                datetime(newest_ms)
+            )));
+        }
         Ok(read)
+    }
+
+    /// The last restore point that has the dropped topic, with that topic in its catalog.
+    async fn read_dropped(&self, dropped: &DroppedTopic) -> Result<LoadedRestorePoint> {
+        let mut read = read_restore_point(self.bucket()?, dropped.manifest).await?;
+        if let Some(id) = dropped.closed {
+            read.point.reopen(TopicId(id))?;
+        }
+        Ok(read)
+    }
+
+    /// Whether `topic` continues the `earlier` topic of its name. A restore keeps a topic's uuid.
+    async fn is_restored_from(&self, topic: &Topic, earlier: &DroppedTopic, names: &TopicRestore) -> Result<bool> {
+        let read = separate_damage(self.read_dropped(earlier).await)?;
+        Ok(read.is_ok_and(|read| names.find(&read.point).is_some_and(|saved| saved.uuid == topic.uuid)))
     }
 
     /// Whether this store has dropped `topic`, a topic in the restore point. The drop counts even if no backup round

@@ -96,19 +96,27 @@ impl Download {
 
 async fn download(backup: Arc<Backup>, span: Span) -> Result<DownloadedSpan> {
     let begun = Instant::now();
-    let content = match backup
-        .bucket()?
-        .get(&span.object.name(), Some(span.bytes.clone()))
-        .await
-    {
-        Err(BackupError::Unavailable(_)) => read_in_pieces(&backup, &span).await,
-        content => content,
-    };
+    let mut runs = read(&backup, span.clone()).await?;
+    if runs.iter().any(|run| run.batches.is_err()) {
+        // Every object looks damaged while a directory is not mounted, or while a gateway sends its own page. So damage
+        // counts only if it is still there when the bucket shows the backup.
+        backup.repeat(|| backup.check_bucket()).await?;
+        runs = read(&backup, span.clone()).await?;
+    }
     Ok(DownloadedSpan {
         elapsed: begun.elapsed(),
         bytes: span.size(),
-        runs: blocking(move || Ok(verify(&span, &content))).await?,
+        runs,
     })
+}
+
+async fn read(backup: &Backup, span: Span) -> Result<Vec<DownloadedRun>> {
+    let bucket = backup.bucket()?;
+    let content = match bucket.get(&span.object.name(), Some(span.bytes.clone())).await {
+        Err(BackupError::Unavailable(_)) => read_in_pieces(backup, &span).await,
+        content => content,
+    };
+    blocking(move || Ok(verify(&span, &content))).await
 }
 
 async fn read_in_pieces(backup: &Backup, span: &Span) -> Result<Bytes> {

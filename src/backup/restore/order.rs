@@ -14,6 +14,7 @@ use std::ops::Range;
 const MAX_GAP_BYTES: u64 = 1 << 20;
 
 /// A byte range of one object in the bucket, which a restore reads with a single request.
+#[derive(Clone)]
 pub(super) struct Span {
     pub object: ObjectId,
     pub bytes: Range<u64>,

@@ -138,6 +138,16 @@ impl ScriptRun<'_> {
             skips_damaged: statement.skips_damaged,
         };
         let plan = self.while_wanted(backup.plan_restore(&request).boxed()).await??;
+        if let Some(first) = plan.expired.first().filter(|_| !statement.skips_expired) {
+            let others = match plan.expired.len() - 1 {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            return Err(ErrorKind::Backup(format!(
+                "retention would at once delete restored records of {first}{others}. Add RETAIN NONE to keep them, or \
+                 SKIP EXPIRED to let them go"
+            )));
+        }
         retry_without_leader(&self.engine.broker, || {
             consumers::check_stopped(self.engine, &plan, permissions)
         })
@@ -150,21 +160,11 @@ impl ScriptRun<'_> {
             )
             .await
         {
-            Err(taken @ ErrorKind::AlreadyExists { .. }) => {
-                let earlier = plan
-                    .earlier_topic_ms
-                    .map(|ms| format!(". The dropped topic of this name needs AT {}", Value::from_millis(ms)));
-                Err(ErrorKind::Backup(format!(
-                    "{taken}; drop it, or give another name with AS{}",
-                    earlier.unwrap_or_default()
-                )))
-            }
+            Err(taken @ ErrorKind::AlreadyExists { .. }) => Err(ErrorKind::Backup(format!(
+                "{taken}; drop it, or give another name with AS"
+            ))),
             Err(error) => Err(error),
-            Ok(()) => {
-                let mut fields = self.wait_for_restore(backup, plan.id).await?;
-                fields.push(("earlier_topic_at", plan.earlier_topic_ms.map(Value::from_millis).into()));
-                Ok(Value::object(fields))
-            }
+            Ok(()) => self.wait_for_restore(backup, plan.id).await.map(Value::object),
         }
     }
 

@@ -33,10 +33,15 @@ impl Parser<'_> {
         let mut new_name = None;
         let mut retain_none = None;
         let mut skip_damaged = None;
+        let mut skip_expired = None;
         while self.clause(&mut at, "AT", Self::point_in_time)?
             || topic.is_some() && self.clause(&mut new_name, "AS", Self::topic)?
             || self.clause(&mut retain_none, "RETAIN NONE", |_| Ok(()))?
-            || self.clause(&mut skip_damaged, "SKIP DAMAGED", |_| Ok(()))?
+            || self.eat("SKIP")?
+                && match self.one_of(&["DAMAGED", "EXPIRED"])? {
+                    "DAMAGED" => self.once(&mut skip_damaged, "SKIP DAMAGED", |_| Ok(()))?,
+                    _ => self.once(&mut skip_expired, "SKIP EXPIRED", |_| Ok(()))?,
+                }
         {}
         Ok(BackupStatement::Restore(RestoreStatement {
             topic,
@@ -44,6 +49,7 @@ impl Parser<'_> {
             at,
             lifts_retention: retain_none.is_some(),
             skips_damaged: skip_damaged.is_some(),
+            skips_expired: skip_expired.is_some(),
         }))
     }
 }

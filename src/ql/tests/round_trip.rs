@@ -525,6 +525,7 @@ fn statements_about_the_backup_print_as_they_are_written() {
         "CHECK BACKUP",
         "INFO FOR BACKUP AT 1h",
         "RESTORE STORE",
+        "RESTORE STORE SKIP DAMAGED SKIP EXPIRED",
         "RESTORE TOPIC shop.orders.paid AT 10m AS copy RETAIN NONE SKIP DAMAGED",
         "CANCEL RESTORE",
     ] {

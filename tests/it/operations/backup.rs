@@ -3,9 +3,10 @@
 //! * [`deletion`], [`progress`], [`lags`], [`listing`], [`redundancy`]: the rules of rounds and of the bucket;
 //! * [`faults`]: damaged, absent and foreign buckets, operator errors, and the cases from other systems;
 //! * [`restores`], [`declarations`]: a restore harms no other topic or user, and says what it does not bring back;
-//! * [`drops`], [`gaps`]: the last records of dropped topics, and offsets whose records are lost;
+//! * [`drops`], [`gaps`], [`given_up`]: the last records of dropped topics, and records that are lost;
 //! * [`scrub`]: damage in the bucket is found without a statement;
 //! * [`snapshots`]: a store returns to an earlier state, and its bucket is ahead;
+//! * [`servers`]: gateways, and servers that differ from S3;
 //! * [`s3`]: a real S3 server, and the loss of a whole cluster.
 
 mod declarations;
@@ -13,6 +14,7 @@ mod deletion;
 mod drops;
 mod faults;
 mod gaps;
+pub(crate) mod given_up;
 mod lags;
 mod listing;
 mod progress;
@@ -20,6 +22,7 @@ mod redundancy;
 mod restores;
 mod s3;
 mod scrub;
+mod servers;
 mod snapshots;
 
 use crate::support::requests::{

@@ -218,14 +218,19 @@ fn a_stop_of_the_backup_does_not_shorten_keep() {
 fn a_topic_that_was_created_anew_does_not_hide_the_dropped_one() {
     let bucket = DirectoryBucket::new();
     let node = bucket.node();
-    node.script("DROP TOPIC paid; DEFINE TOPIC paid; BACKUP STORE");
-    let point = super::drops::dropped_times(&node).remove(0);
-    assert_fails(&node, "RESTORE TOPIC paid", &format!("needs AT {point}"));
-    assert_says(
-        &node,
-        "DROP TOPIC paid; RESTORE TOPIC paid",
-        &format!("earlier_topic_at: {point}"),
-    );
+    node.script("DROP TOPIC paid; DEFINE TOPIC paid; CREATE paid = { n: 'stray' }");
+    let point = save(&node);
+    let first = super::drops::dropped_times(&node).remove(0);
+    for time in [&first, &point] {
+        assert_fails(&node, "RESTORE TOPIC paid AS copy", &format!("AT {time}"));
+    }
+    assert_fails(&node, "DROP TOPIC paid; RESTORE TOPIC paid", &format!("AT {first}"));
+    let second = super::drops::dropped_times(&node).remove(1);
+    assert_fails(&node, "RESTORE TOPIC paid", &format!("AT {second}"));
+    node.script(&format!(
+        "RESTORE TOPIC paid AT {first}; RESTORE TOPIC paid AT {second} AS stray"
+    ));
+    assert_eq!([offsets(&node, "paid"), offsets(&node, "stray")], [[0, 3], [0, 1]]);
 }
 
 #[test]

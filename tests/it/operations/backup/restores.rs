@@ -38,6 +38,30 @@ fn block(object: &Path) -> PathBuf {
 }
 
 #[test]
+fn a_restore_that_retention_would_undo_is_refused() {
+    let bucket = DirectoryBucket::new();
+    // Retention does not run on this node, so the backup has records that have expired.
+    let original = Process::start(&[
+        "--kafka-plain-names",
+        "--retention-check-seconds=3600",
+        "--bucket",
+        &bucket.url(),
+    ]);
+    original.script(
+        "DEFINE TOPIC paid; DEFINE TOPIC fresh RETAIN 1d; INSERT INTO paid (n) VALUES (1), (2), (3); \
+         CREATE fresh = { n: 1 }; ALTER STORE BACKUP EVERY 1h; BACKUP STORE; ALTER TOPIC paid RETAIN 1ms; BACKUP STORE",
+    );
+    drop(original);
+    let node = bucket.empty_node();
+    for statement in ["RESTORE TOPIC paid", "RESTORE STORE"] {
+        assert_fails(&node, statement, "main.main.paid. Add RETAIN NONE");
+    }
+    node.script("RESTORE STORE SKIP EXPIRED; RESTORE TOPIC paid AS kept RETAIN NONE; RESTORE TOPIC fresh AS copy");
+    until("the records expire", || offsets(&node, "paid") == [3, 3]);
+    assert_eq!(offsets(&node, "kept"), [0, 3]);
+}
+
+#[test]
 fn a_copy_gets_no_grants() {
     let bucket = DirectoryBucket::new();
     let node = bucket.node();

@@ -1,9 +1,12 @@
 //! A disaster that the old build has left unfinished ends after the upgrade.
 
-use super::programs;
+use super::{bucket_url, programs};
+use crate::cluster::late::client::TOPIC;
 use crate::cluster::lost_ranges::{assert_is_usable, die_during_a_move, give_up_as_advised};
-use crate::support::scripts::until_advises;
+use crate::operations::backup::given_up::{assert_saved, lose_a_saved_record};
+use crate::support::scripts::{assert_fails, until_advises, until_says};
 use harness::cluster::{Cluster, alone};
+use harness::process::Process;
 
 #[test]
 #[ignore = "slow"]
@@ -23,4 +26,32 @@ fn a_range_that_was_lost_before_the_upgrade_can_be_given_up_after_it() {
     give_up_as_advised(&cluster, target);
     cluster.until_healthy(&others);
     assert_is_usable(&cluster.nodes[target]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_store_that_has_given_up_a_range_opens_and_its_backup_restores() {
+    let _alone = alone();
+    let [old, new] = &programs();
+    for is_forced in [false, true] {
+        let bucket = tempfile::tempdir().expect("a temporary directory");
+        let arguments = ["--bucket", &bucket_url(bucket.path())];
+        let mut cluster = Cluster::form_with_program(3, old, &arguments);
+        let others = lose_a_saved_record(&mut cluster);
+        if is_forced {
+            cluster.anywhere(&others, "BACKUP STORE FORCE");
+        }
+        others.iter().for_each(|member| _ = cluster.nodes[*member].terminate());
+        cluster.nodes.iter_mut().for_each(|node| node.set_program(new));
+        cluster.start_all();
+        let node = &cluster.nodes[others[0]];
+        until_says(node, &format!("READ FROM {TOPIC}"), "late");
+        if !is_forced {
+            assert_fails(node, "BACKUP STORE", "BACKUP STORE FORCE");
+            assert_saved(Process::start_program(new, &arguments), "early");
+            node.script("BACKUP STORE FORCE");
+        }
+        node.script("BACKUP STORE; CHECK BACKUP");
+        assert_saved(Process::start_program(new, &arguments), "late");
+    }
 }
