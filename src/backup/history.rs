@@ -220,7 +220,7 @@ fn check_link(previous: ManifestId, header: &Header) -> Result<()> {
 /// Formats `ms`, in milliseconds since the epoch, as a TessariQL date and time.
 pub(crate) fn datetime(ms: i64) -> String {
     format!(
-        "datetime '{}'",
+        "datetime '{:.3}'",
         jiff::Timestamp::from_millisecond(ms).unwrap_or_default()
     )
 }
