@@ -254,9 +254,7 @@ impl BackupLeader {
         if step.has_more {
             self.backup.inbox.changed.notify_one();
         }
-        if let Some(problem) = round.problem {
-            return Err(BackupError::Unavailable(problem));
-        }
+        round.problem.map_or(Ok(()), Err)?;
         if let Some(object) = self.maintenance.damaged.first() {
             return Err(BackupError::Unavailable(format!(
                 "the object {} is lost or damaged, and its records have not been uploaded again yet",

@@ -44,6 +44,10 @@ pub(crate) fn plan<'t>(
         let compacts = topic.cleanup.policy.compacts();
         for partition in PartitionAddress::all_of(topic) {
             let saved = point.partitions.get(&partition.id()).unwrap_or(&unsaved);
+            // The log of a partition that was given up must not replace the saved records.
+            if saved.start < topic.gaps.first_offset(partition.index) {
+                continue;
+            }
             let is_old = saved.runs.iter().any(|run| run.uploaded_ms < old_ms);
             let mut rewrites = rewrites_of(saved, &shrinkable, damaged);
             if overtaken.contains(&partition.id()) || (compacts && is_old) {

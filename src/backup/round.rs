@@ -13,6 +13,7 @@
 
 mod adoption;
 mod committed_offsets;
+mod given_up;
 mod leaders;
 
 pub(crate) use leaders::upload_on_leaders;
@@ -55,7 +56,7 @@ pub(crate) struct Baseline {
 pub(crate) struct Round {
     pub changes: Manifest,
     /// Why the round is incomplete; `None` if it is complete.
-    pub problem: Option<String>,
+    pub problem: Option<BackupError>,
     /// Partitions in which compaction may have removed a tombstone before the backup saved it. Their backup stays
     /// incomplete until the whole partition is uploaded again.
     pub overtaken: Vec<PartitionAddress>,
@@ -112,7 +113,8 @@ impl Round {
             .boxed()
             .await?;
         adoption::add_to(&mut changes, &adopted);
-        let tasks = plan_uploads(chain, &topics, &adopted);
+        let mut tasks = plan_uploads(chain, &topics, &adopted);
+        let given_up = given_up::exclude(&mut tasks, &mut changes, &topics, overwrites);
         let mode = if overwrites {
             UploadMode::Overwrite
         } else if baseline.has_diverged {
@@ -139,6 +141,9 @@ impl Round {
         changes.header.store_version = store_version.max(point.header.store_version);
         changes.header.term = changes.header.term.max(uploaded.term);
         uploaded.lags.extend(committed_offsets.failed_queues());
+        for partition in &given_up {
+            uploaded.note_lag(*partition, None);
+        }
         drops.note_lags(&mut uploaded, &mut committed_offsets.failed_group_scopes);
         let elapsed_ms = changes.header.elapsed_ms;
         changes.lags = Lags::after(point, &catalog, &topics, uploaded.lags.clone(), elapsed_ms);
@@ -165,7 +170,11 @@ impl Round {
             baseline.readers_token = query.token;
             None
         } else {
-            Some(why.unwrap_or_else(|| "the leader of a partition has changed".to_owned()))
+            Some(match (why, given_up.first()) {
+                (Some(why), _) => BackupError::Unavailable(why),
+                (None, Some(partition)) => given_up::problem(partition, &topics),
+                (None, None) => BackupError::unavailable("the leader of a partition has changed"),
+            })
         };
         Ok(Self {
             changes,

@@ -104,14 +104,19 @@ pub(crate) async fn upload(backup: &Backup, request: UploadRequest) -> Result<Up
             .unwrap_or(0),
         ..Uploaded::default()
     };
+    let catalog = backup.broker.catalog().view();
     let mut sources = Vec::new();
     for task in request.tasks {
+        let topic = catalog.stored_topic(task.partition.id().topic);
+        let first_offset = topic.map_or(0, |topic| topic.gaps.first_offset(task.partition.index));
         let is_due = task.start > task.saved_start || mode == UploadMode::Overwrite;
         match Source::new(
             task,
             &led_ranges[&task.partition.range],
             holds.remove(&task.partition.id()),
         ) {
+            // The log of a partition that was given up moves behind its gap only with its first record.
+            Ok(source) if source.offsets.end == 0 && task.saved_end == first_offset => {}
             Ok(source) if is_due || source.offsets.end != task.saved_end => sources.push(source),
             Ok(source) => {
                 if task.needs_comparison() && source.check_continues().await.is_err() {

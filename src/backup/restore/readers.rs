@@ -6,8 +6,8 @@ use crate::error::{Result, within};
 use crate::restore_point::{RestorePoint, SavedPartition};
 use broker::{CommittedOffset, ConsumerOffsets};
 use cluster::catalog::{
-    Account, CatalogState, DeadLetterTopic, GroupSettings, Queue, QueueKind, Restore, Scope, ScopeKey, SettingValue,
-    Topic,
+    Account, CatalogState, DeadLetterTopic, Gaps, GroupSettings, Queue, QueueKind, Restore, Scope, ScopeKey,
+    SettingValue, Topic,
 };
 use consumer_groups::group_of_reader;
 use futures::TryStreamExt;
@@ -172,6 +172,14 @@ impl<'r> Mapping<'r> {
         self.point.partitions.get(&id).map_or(0, SavedPartition::end)
     }
 
+    /// The end of the gap that giving up a range has left before the restored records, if `offset` lies before it. The
+    /// original partition reads from there at such an offset, but the restored one has no gap.
+    fn behind_gap(&self, topic: TopicPair<'_>, index: u32, offset: i64) -> Option<i64> {
+        let saved = self.point.partitions.get(&PartitionId::new(topic.before.id.0, index))?;
+        let first = saved.start - saved.start % Gaps::STEP;
+        (0..first).contains(&offset).then_some(first)
+    }
+
     /// Limits an offset to the end of the restored partition, because a reader beyond the end would skip new records.
     fn limit_to_end(&mut self, reader: &str, topic: TopicPair<'_>, index: u32, offset: i64) -> i64 {
         let end = self.end(topic, index);
@@ -194,7 +202,7 @@ impl<'r> Mapping<'r> {
     ) -> Vec<(PartitionId, CommittedOffset)> {
         let committed_offsets = reader.committed_offsets.iter().filter_map(|(id, saved)| {
             let topic = self.topic(id.topic)?;
-            let committed = CommittedOffset {
+            let mut committed = CommittedOffset {
                 offset: self.limit_to_end(name, topic, id.index, saved.offset),
                 // Drop the saved leader epoch. A consumer validates its offset by asking the broker where that epoch
                 // ends. This could fail, because the restored log knows only the epochs that still have records.
@@ -202,6 +210,10 @@ impl<'r> Mapping<'r> {
                 commit_ms: now_ms,
                 ..saved.clone()
             };
+            if let Some(first) = self.behind_gap(topic, id.index, saved.offset) {
+                committed.offset = first;
+                committed.metadata = Default::default();
+            }
             Some((PartitionId::new(topic.now.id.0, id.index), committed))
         });
         committed_offsets.collect()
@@ -228,6 +240,7 @@ impl<'r> Mapping<'r> {
         }
         for index in 0..saved.partitions(topic.now).end {
             let start = self.point.queue_start(saved, index);
+            let start = self.behind_gap(topic, index, start).unwrap_or(start);
             queue.starts.push(self.limit_to_end(&saved.group, topic, index, start));
         }
         queue.stream_start = saved

@@ -41,7 +41,7 @@ pub(super) fn scrub_age(status: &Status, now_ms: i64) -> Option<Value> {
 pub(super) fn problems(status: &Status) -> Vec<Problem> {
     let mut problems = Vec::new();
     if status.is_stopped() {
-        let what = "the backup has stopped".to_owned();
+        let what = "the backup has stopped, wholly or in part".to_owned();
         let advice = "INFO FOR BACKUP says why, and what to do. Clients are not affected.";
         problems.push(Problem::new(ProblemCode::BackupStopped, Subject::Backup, what, advice));
     }

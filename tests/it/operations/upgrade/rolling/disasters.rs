@@ -3,7 +3,7 @@
 use super::{bucket_url, programs};
 use crate::cluster::late::client::TOPIC;
 use crate::cluster::lost_ranges::{assert_is_usable, die_during_a_move, give_up_as_advised};
-use crate::operations::backup::given_up::{assert_saved, lose_a_saved_record};
+use crate::operations::backup::given_up::{assert_saved, lose_a_saved_record, write_late_record};
 use crate::support::scripts::{assert_fails, until_advises, until_says};
 use harness::cluster::{Cluster, alone};
 use harness::process::Process;
@@ -38,6 +38,7 @@ fn a_store_that_has_given_up_a_range_opens_and_its_backup_restores() {
         let arguments = ["--bucket", &bucket_url(bucket.path())];
         let mut cluster = Cluster::form_with_program(3, old, &arguments);
         let others = lose_a_saved_record(&mut cluster);
+        write_late_record(&cluster, others[0]);
         if is_forced {
             cluster.anywhere(&others, "BACKUP STORE FORCE");
         }
@@ -48,10 +49,10 @@ fn a_store_that_has_given_up_a_range_opens_and_its_backup_restores() {
         until_says(node, &format!("READ FROM {TOPIC}"), "late");
         if !is_forced {
             assert_fails(node, "BACKUP STORE", "BACKUP STORE FORCE");
-            assert_saved(Process::start_program(new, &arguments), "early");
+            assert_saved(&Process::start_program(new, &arguments), "early");
             node.script("BACKUP STORE FORCE");
         }
         node.script("BACKUP STORE; CHECK BACKUP");
-        assert_saved(Process::start_program(new, &arguments), "late");
+        assert_saved(&Process::start_program(new, &arguments), "late");
     }
 }
