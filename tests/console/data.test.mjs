@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 import { eventually, launch, row, values, withPage } from "./browser.mjs";
-import { Node, PLAIN_NAMES, PYTHON, background, encoded } from "./store.mjs";
+import { Node, PLAIN_NAMES, PYTHON, background, encoded, run } from "./store.mjs";
 
 const browser = await launch();
 after(() => browser.close());
@@ -276,8 +276,23 @@ for (const [names, on] of [["full names", node], ["plain names", plain]]) {
   });
 }
 
-check("client code is refused for a topic that plain names hide", async ({ go, button, dialog }) => {
-  await plain.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE hr; DEFINE TOPIC shop.hr.staff");
+check("fields whose names are integers keep the store's order", async ({ page, go }) => {
+  await node.topics("numbered");
+  await node.script("USE main.main; CREATE numbered = { '10': 1, '9': 2, a: 3 }");
+  const [{ value }] = await node.consume("numbered");
+  await go(topicPage("numbered"));
+  await shows(page, [String(Buffer.from(value, "hex"))]);
+});
+
+check("client code has the full name, unless a plain name hides it", async ({ page, go, button, dialog, field }) => {
+  await plain.topics("`shop.hr.staff`");
+  await plain.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE hr; DEFINE TOPIC shop.hr.staff; " +
+    "DEFINE TOPIC shop.hr.pay");
+  await go("#/topics/shop/hr/pay");
+  await button("Client code").click();
+  await run(PYTHON, [], await field("Code").innerText());
+  await shows(page, ["120.00"]);
+
   await go("#/topics/shop/hr/staff");
   await button("Client code").click();
   await dialog.getByRole("alert").getByText("whose scope is the database shop.hr").waitFor();

@@ -209,3 +209,15 @@ check("a topic's rate counts messages that are deleted at once", async ({ page, 
     assert.match(await row(page, "trimmed").getByRole("cell").nth(1).innerText({ timeout: 500 }), /^[1-9]/);
   });
 });
+
+check("a rate leaves out the time in which its view was closed", async ({ page, go }) => {
+  await go("");
+  const rates = await page.evaluate(async () => {
+    const samples = new (await import("/console/series.js")).Samples();
+    return [[0, 0], [2, 10], [62, 6000], [64, 6020]].map(([second, total]) => {
+      samples.add(new Map([["member", total]]), second * 1000);
+      return samples.rate("member");
+    });
+  });
+  assert.deepEqual(rates, [undefined, 5, undefined, 10]);
+});

@@ -81,6 +81,11 @@ test("a grant takes any topic's name, and warns of one that does not exist", asy
       await dialog.waitFor({ state: "detached" });
     }
     await page.locator("#toasts").getByText("There is no topic main.main.ordres").waitFor();
+    await page.setViewportSize({ width: 390, height: 800 });
+    for (const part of [page.locator("#toasts .status").getByText("ordres").last(), button("Dismiss")]) {
+      const { x, width } = await part.boundingBox();
+      assert(x >= 0 && x + width <= 390, `a part of the toast goes from ${x} to ${x + width}`);
+    }
     await button("Dismiss").click();
     assert.deepEqual(Object.keys((await node.script("INFO FOR USER clerk")).grants),
       ["`com.acme.orders`", "`user`", "orders", "ordres"].map((name) => `main.main.${name}`));
@@ -98,6 +103,18 @@ test("a long name leaves all views and buttons in sight", async () => {
         .evaluateAll((all) => all.map((one) => one.getBoundingClientRect().right));
       assert(Math.max(...edges) <= width + 1, `something ends at ${Math.max(...edges)} of ${width} pixels`);
     }
+  });
+});
+
+test("the search finds a user", async () => {
+  await define("auditor", "ROLE viewer");
+  await as("root", "#/topics", async ({ page }) => {
+    await page.getByRole("button", { name: "Search" }).click();
+    await page.keyboard.type("audit");
+    await page.locator("#found-0").getByText("auditor", { exact: true }).waitFor();
+    await page.keyboard.press("Enter");
+    await row(page, "auditor").waitFor();
+    assert.equal(await row(page, "root").count(), 0);
   });
 });
 

@@ -17,9 +17,9 @@ const EXAMPLE = { key: fromText("c-17"), value: fromText("120.00"), headers: [] 
 /** Where Kafka clients connect to reach a topic, and how they sign in. */
 function client(topic) {
   const { kafka_listener: listener, kafka_plain_names: plain } = api.last.store;
-  if (plain && !isPlain(topic)) {
-    refuse(`With plain names, your Kafka clients see only the database ${plain}. For this topic, sign in as a user ` +
-      `whose scope is the database ${topic.namespace}.${topic.database}.`);
+  if (!isPlain(topic) && api.last.topics?.some((one) => isPlain(one) && one.name === clientName(topic))) {
+    refuse(`Your Kafka clients get another topic under this name, which is in ${plain}. For this one, sign in as a ` +
+      `user whose scope is the database ${topic.namespace}.${topic.database}.`);
   }
   const others = listener?.name ? [] : (api.last.node?.members ?? []).map((one) => one.kafka_at);
   const at = [...new Set([ownKafkaAddress(), ...others])].filter(Boolean).join(",");
@@ -28,7 +28,8 @@ function client(topic) {
 }
 
 /** `topic`: `{ namespace, database, name }`. `record`: one to produce again. */
-export function clientCode(topic, record) {
+export async function clientCode(topic, record) {
+  if (api.last.store.kafka_plain_names && !isPlain(topic)) await Promise.allSettled([api.topics()]);
   let language = localStorage.getItem(CHOSEN), produces = true;
   if (!LANGUAGES[language]) language = "python";
   const choice = (label, chosen, act) => button(label, () => {

@@ -23,7 +23,7 @@ const COLUMNS = [
   { title: "User", class: "names", by: (one) => one.user, cell: (one) => one.user ?? dim("anonymous") },
   { title: "Address", class: "wide", by: (one) => one.address,
     cell: (one) => twoLines(one.address ?? dim("several"), one.protocol) },
-  { title: "Member", class: "wide", by: (one) => one.member, cell: (one) => one.member },
+  { title: "Member", class: "wide names", by: (one) => one.member, cell: (one) => one.member },
   numeric("In", "received_per_second", perSecond),
   numeric("Out", "sent_per_second", perSecond),
   numeric("Requests/s", "requests_per_second", count, "wide"),

@@ -10,7 +10,7 @@ const time = (micros) => seconds(micros ? micros / 1e6 : null);
 const figure = (title, cell) => ({ title, class: "num", cell });
 
 const MEMBER_COLUMNS = [
-  { title: "Member", cell: (one) => one.member },
+  { title: "Member", class: "names", cell: (one) => one.member },
   figure("CPU", ({ cpu }) => (cpu.cores ? [`${cpu.used_percent} %`, dim(` of ${100 * cpu.cores}`)] : "–")),
   figure("CPU wait", ({ cpu }) => `${cpu.waiting_percent} %`),
   figure("Disk sync", ({ disk }) => time(disk.sync_micros)),
@@ -19,10 +19,11 @@ const MEMBER_COLUMNS = [
 ];
 
 const CLIENT_COLUMNS = [
-  { title: "Client id", cell: (one) => (one.others ? dim("others") : one.client_id ?? dim(one.protocol)) },
-  { title: "User", cell: (one) => one.user ?? "–" },
+  { title: "Client id", class: "names",
+    cell: (one) => (one.others ? dim("others") : one.client_id ?? dim(one.protocol)) },
+  { title: "User", class: "names", cell: (one) => one.user ?? "–" },
   { title: "Address", cell: (one) => one.address ?? "–" },
-  { title: "Members", cell: (one) => (one.members ?? [one.member]).join(", ") },
+  { title: "Members", class: "names", cell: (one) => (one.members ?? [one.member]).join(", ") },
   figure("In", (one) => `${bytes(one.received_per_second)}/s`),
   figure("Out", (one) => `${bytes(one.sent_per_second)}/s`),
   figure("Requests/s", (one) => count(one.requests_per_second)),

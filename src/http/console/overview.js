@@ -117,12 +117,12 @@ function charts(view) {
       note: records ? `${rate(records)} records/s` : "" }),
     h("figure", { class: "chart disks" },
       h("figcaption", null, h("span", { class: "title" }, "Free disk"), h("strong", null, bytes(least?.load.disk_free)),
-        h("small", null, least && disks.length > 1 && `on ${least.name}, the least`)),
+        h("small", null, least && disks.length > 1 && `least: ${least.name}`)),
       h("ul", null, disks.map((one) => {
         const used = 1 - one.load.disk_free / one.load.disk_size;
         const full = one.load.disk_free < 2 * one.load.disk_headroom || used > 0.95;
         const level = full ? "critical" : used > 0.85 ? "warning" : "";
-        return h("li", { key: memberId(one) }, h("span", null, one.name ?? one.at ?? "this node"),
+        return h("li", { key: memberId(one) }, h("span", { title: one.name }, one.name ?? one.at ?? "this node"),
           h("span", { class: `gauge ${level}` }, h("span", { style: { width: `${100 * used}%` } })),
           dim(`${Math.round(used * 100)} % used`));
       }))));

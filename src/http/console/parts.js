@@ -33,7 +33,7 @@ const prefix = (topic) => (isPlain(topic) ? "" : `${topic.namespace}.${topic.dat
 /** A topic's name as Kafka clients write it. */
 export const clientName = (topic) => prefix(topic) + topic.name;
 /** The same, with namespace and database less prominent. */
-export const topicLabel = (topic) => [dim(prefix(topic)), h("wbr"), topic.name];
+export const topicLabel = (topic) => (isPlain(topic) ? topic.name : [dim(prefix(topic)), h("wbr"), topic.name]);
 
 /** Where Kafka clients reach the node that serves this page. `undefined` if it has no port for them. */
 export function ownKafkaAddress() {

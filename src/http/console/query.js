@@ -175,4 +175,5 @@ function value(one, depth = 0) {
 }
 
 /** The class of a cell: numbers are aligned, short texts are not broken. */
-const looks = (one) => ({ number: "num", bigint: "num", string: one?.length < 40 && "short" }[typeof one?.valueOf?.()]);
+const looks = (one) =>
+  ({ number: "num", bigint: "num", string: one?.length < 40 ? "short" : "cell long" }[typeof one?.valueOf?.()]);
