@@ -41,7 +41,11 @@ test("while a member hangs, warnings stay and the problem shows", async () => {
     await page.evaluate(() => new globalThis.MutationObserver(() => {
       globalThis.hasVanished ||= !globalThis.document.body.textContent.includes("the connector fraud has stopped");
     }).observe(globalThis.document.body, { subtree: true, childList: true, characterData: true }));
-    hanging.signal("SIGSTOP");
+    // The member stops just before a check of health, so that this check does not come after the failover.
+    await page.route("**/script", (route) => {
+      if (route.request().postData().includes("INFO FOR HEALTH")) hanging.signal("SIGSTOP");
+      return route.continue();
+    });
     await problem(page, `m${nodes.indexOf(hanging)} does not respond`).waitFor();
     assert.equal(await page.evaluate(() => globalThis.hasVanished), false);
   }).finally(() => hanging.signal("SIGCONT"));
