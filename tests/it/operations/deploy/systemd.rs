@@ -51,8 +51,10 @@ fn systemd_takes_the_unit_and_finds_it_little_exposed() {
 #[test]
 fn a_reload_ends_no_node_that_starts_runs_or_stops() {
     let reload = |node: &Process| {
+        let command = setting(UNIT, "ExecReload");
+        assert!(command.starts_with("sh "), "a minimal system has no program kill");
         let mut shell = Command::new("sh");
-        shell.args(["-c", &setting(UNIT, "ExecReload")]);
+        shell.args(["-c", &command]);
         output(shell.env("MAINPID", node.pid().to_string()));
     };
     let variables = file("deploy/systemd/tessaridb.env");
