@@ -166,8 +166,12 @@ impl Coordinator {
     }
 }
 
-/// The longest retention time of a group's offsets. `None` if it has no offsets.
+/// The longest retention time of a group's offsets. `None` if it has no offsets, or if they never expire.
 fn longest_retention(stored: &ConsumerOffsets, default: Duration) -> Option<Duration> {
+    // The progress of `connect redrive`, whose Kafka client can't request a retention time.
+    if (stored.committed_offsets.values()).any(|offset| offset.metadata.starts_with("r1:")) {
+        return None;
+    }
     let requested = stored.committed_offsets.values().map(|offset| offset.retention_seconds);
     requested
         .map(|seconds| seconds.map_or(default, |seconds| Duration::from_secs(seconds.into())))

@@ -153,6 +153,21 @@ async fn offsets_expire_after_the_longest_requested_retention_even_if_negative()
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_progress_of_a_redrive_never_expires() {
+    let store = Store::new().await;
+    let topic = store.topic("dead", partitions(1)).await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    for (group, metadata, kept) in [("ours-redrive", "r1:", 1), ("other-redrive", "", 0)] {
+        let address = at(group, Some(&topic));
+        let mut commits = commit(&topic, 0, 1);
+        commits[0].metadata = metadata.into();
+        groups.commit(&address, &claim("", -1), commits).await.unwrap();
+        groups.expire(store.broker.now_ms() + 365 * 86_400_000).await;
+        assert_eq!(groups.offsets(&address).await.unwrap().len(), kept, "{group}");
+    }
+}
+
 /// Regression: TessariQL readers had no limit, and once they had filled the range, no new group could commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn other_readers_leave_capacity_for_new_groups() {
