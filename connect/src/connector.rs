@@ -8,6 +8,7 @@ use crate::exit::{ConnectError, exit_on_panic, stop_signal};
 use crate::inspector::ClusterInspector;
 use crate::observe::{self, Observer, Terminal, Trace};
 use crate::produce::PublishEndpoint;
+use crate::redrive;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,6 +100,9 @@ async fn start(
 ) -> Result<RunningEngine, ConnectError> {
     let mut work = Work::new(config, source, deliver, terminal)?;
     work.origin.cluster = inspect_cluster(config, observer).await?;
+    if let Some(topic) = config.dead_letter() {
+        redrive::keep_progress(config, topic);
+    }
     tracing::info!("{}", title(config));
     let engine = RunningEngine::start(&config.kafka, source, deliver, Arc::new(work), observer.clone())?;
     Ok(engine)

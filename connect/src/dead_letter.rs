@@ -4,6 +4,7 @@
 
 use crate::config::{ConfigError, ConnectorConfig};
 use crate::inspector::ClusterInspector;
+use crate::ledger::TopicTag;
 use crate::produce::{FittingPublisher, OutgoingRecord, PublishError};
 use crate::record::{Failures, Record};
 use bytes::Bytes;
@@ -18,6 +19,8 @@ const TOPIC_HEADER: &str = "__connect.errors.topic";
 const TIMESTAMP_HEADER: &str = "tessari.timestamp";
 /// Holds the id of the record's event.
 const ID_HEADER: &str = "tessari.id";
+/// Holds the [`TopicTag`] of the original record's topic.
+const TAG_HEADER: &str = "tessari.topic-tag";
 /// The header that marks a dead letter as a reference: a placeholder for a record that is too large for the dead-letter
 /// topic. The header holds the [`Record::digest`] of that record.
 const REFERENCE_HEADER: &str = "tessari.too-large";
@@ -35,6 +38,8 @@ type Header = (String, Option<Vec<u8>>);
 pub struct DeadLetter {
     /// The record with its original location, time and headers.
     pub record: Record,
+    /// The tag of the topic in which the record had its offset.
+    pub topic: Option<TopicTag>,
     /// The consumer group that gave up on the record.
     pub group: String,
     /// Why the record became a dead letter.
@@ -61,6 +66,7 @@ impl DeadLetter {
         // A dead letter without an id is from a connector whose ids had no checksum.
         let id = take(ID_HEADER).unwrap_or_else(|| format!("{topic}-{partition}-{offset}"));
         let mut dead_letter = Self {
+            topic: take(TAG_HEADER).and_then(|text| Some(TopicTag::split(&text)?.1)),
             group: take("tessari.group").unwrap_or_default(),
             reason: take("__connect.errors.exception.message").unwrap_or_default(),
             written: stored.timestamp,
@@ -130,9 +136,17 @@ impl DeadLetters {
 
     /// Writes a dead letter with the record's key, value and headers. If no compression codec makes it fit the topic's
     /// size limit, writes only the record's location and digest. The dead letter is durable when this returns.
-    pub async fn write(&self, record: &Record, stage: Stage, failures: Option<&Failures>) -> Result<(), String> {
+    pub async fn write(
+        &self,
+        record: &Record,
+        topic: Option<TopicTag>,
+        stage: Stage,
+        failures: Option<&Failures>,
+    ) -> Result<(), String> {
         let origin = self.origin(record);
-        let details = self.details(record, stage, failures);
+        let mut details = self.details(record, stage, failures);
+        // A reference can do without the tag, because its digest identifies the record.
+        details.extend(topic.map(|tag| header(TAG_HEADER, tag)));
         let whole = OutgoingRecord {
             key: record.key.clone(),
             value: record.value.clone(),

@@ -6,8 +6,10 @@
 mod deliveries;
 mod progress;
 mod reader;
+mod renewal;
 mod selection;
 
+pub(crate) use renewal::keep_progress;
 pub use selection::Selection;
 
 use crate::check::{self, Needs};
@@ -18,12 +20,11 @@ use crate::engine::{EngineError, Work};
 use crate::event;
 use crate::exit::{ConnectError, exit_on_panic, outln, stop_signal};
 use crate::inspector::{ClusterInspector, PartitionReader};
-use crate::ledger::Marks;
+use crate::ledger::{Marks, TopicTag};
 use crate::record::Record;
 use deliveries::{Deliveries, Location, Report};
 use progress::Progress;
-use rdkafka::consumer::{CommitMode, Consumer};
-use rdkafka::{Offset, TopicPartitionList};
+use rdkafka::Offset;
 use reader::DeadLetterReader;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ pub async fn run(config: ConnectorConfig, selection: Selection, dry_run: bool) -
         let missing = "deliver.dead_letter is missing: it names the topic of the dead letters";
         return Err(ConfigError(missing.into()).into());
     };
-    let group = format!("{}-redrive", config.group());
+    let group = group(&config);
     let mut needs = Needs::default();
     needs.reads(topic);
     source.topics.iter().for_each(|topic| needs.reads(topic));
@@ -66,9 +67,14 @@ pub async fn run(config: ConnectorConfig, selection: Selection, dry_run: bool) -
     let result = tokio::task::block_in_place(|| {
         let cluster = ClusterInspector::connect(&config.kafka)?;
         work.origin.cluster = cluster.cluster_id();
+        let topics = cluster.topics(&Vec::from_iter(source.topics.iter().map(String::as_str)))?;
+        let tags = (topics.into_iter())
+            .filter_map(|(name, topic)| Some((name, TopicTag::new(&work.origin.cluster, topic.id?))))
+            .collect();
         let mut redrive = Redrive {
             config: &config,
             source,
+            tags,
             selection,
             dry_run,
             cluster,
@@ -96,11 +102,16 @@ pub async fn run(config: ConnectorConfig, selection: Selection, dry_run: bool) -
     if signal.is_finished() {
         return Err(ConnectError::Interrupted(text));
     }
-    if tally.failed + tally.gone > 0 || tally.obstacle.is_some() {
+    if tally.failed + tally.gone + tally.dropped > 0 || tally.obstacle.is_some() {
         return Err(ConnectError::Incomplete(text));
     }
     outln!("{text}");
     Ok(())
+}
+
+/// The group whose commits hold the progress.
+fn group(config: &ConnectorConfig) -> String {
+    format!("{}-redrive", config.group())
 }
 
 /// What a redrive has done with the dead letters that it has read.
@@ -111,6 +122,8 @@ struct Tally {
     failed: u64,
     left_out: u64,
     gone: u64,
+    /// Left, because their topic was dropped and created again.
+    dropped: u64,
     /// Why the redrive ended early.
     obstacle: Option<String>,
 }
@@ -122,6 +135,10 @@ impl Tally {
             (self.failed, "failed again"),
             (self.left_out, "left out"),
             (self.gone, "gone from their source topic: publish those again"),
+            (
+                self.dropped,
+                "from a dropped topic: add --include-dropped if the handler compares no offsets",
+            ),
         ] {
             text.extend((count > 0).then(|| format!(", {count} {what}")));
         }
@@ -134,6 +151,8 @@ impl Tally {
 struct Redrive<'a> {
     config: &'a ConnectorConfig,
     source: &'a Source,
+    /// The present tag of each source topic that has an id.
+    tags: BTreeMap<String, TopicTag>,
     selection: Selection,
     dry_run: bool,
     cluster: ClusterInspector,
@@ -211,6 +230,14 @@ impl Redrive<'_> {
                 self.tally.left_out += 1;
                 continue;
             }
+            if self.is_of_dropped_topic(&dead_letter) && !self.selection.include_dropped {
+                errln!(
+                    "{} is from a topic that was dropped and created again",
+                    event::id(record)
+                );
+                self.tally.dropped += 1;
+                continue;
+            }
             if capacity == 0
                 && !self.dry_run
                 && !self.dead_letters.progress[&partition].has_capacity_for(offsets.clone())
@@ -242,6 +269,13 @@ impl Redrive<'_> {
             }
         }
         Ok(records)
+    }
+
+    /// Whether the dead letter's offset could outrank those of newer records, which are in another topic of the same
+    /// name. A reference never does, because it is delivered only if the present topic has its record.
+    fn is_of_dropped_topic(&self, dead_letter: &DeadLetter) -> bool {
+        let tags = self.tags.get(&*dead_letter.record.topic).zip(dead_letter.topic);
+        dead_letter.reference.is_none() && tags.is_some_and(|(present, former)| present.replaces(former))
     }
 
     /// The record that a reference stands for. `None` if the dead letter is no reference, or if the record is gone.
@@ -324,19 +358,6 @@ impl Redrive<'_> {
     /// Removes the marks of dead letters from the connector's commits. The cluster refuses this if a connector runs.
     fn clear_marks(&self) -> Result<(), EngineError> {
         let reader = PartitionReader::new(&self.config.kafka, self.config.group())?;
-        let mut cleared = TopicPartitionList::new();
-        for topic in &self.source.topics {
-            for commit in reader.commits(topic)?.elements() {
-                if let Some(metadata) = Marks::without_dead_letter(commit.metadata()) {
-                    let mut entry = cleared.add_partition(topic, commit.partition());
-                    entry.set_offset(commit.offset())?;
-                    entry.set_metadata(metadata);
-                }
-            }
-        }
-        if cleared.count() > 0 {
-            reader.commit(&cleared, CommitMode::Sync)?;
-        }
-        Ok(())
+        (self.source.topics.iter()).try_for_each(|topic| reader.commit_again(topic, Marks::without_dead_letter))
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::dead_letter::Stage;
 use crate::deliver::FailureMark;
+use crate::ledger::TopicTag;
 use crate::record::{Failures, Record};
 use crate::scheduler::{QueueId, Scheduled};
 use std::sync::Arc;
@@ -13,6 +14,8 @@ use tessaridb_registry::json::JsonText;
 #[derive(Debug)]
 pub struct Item {
     pub record: Record,
+    /// The tag that the record's topic had when the record was read, if the cluster had reported its id.
+    pub topic: Option<TopicTag>,
     /// The per-key queue that the record belongs to. A queue is in one delivery at a time, which keeps its records
     /// in order.
     pub queue: QueueId,
@@ -65,10 +68,11 @@ pub struct Traced {
 impl Item {
     /// Wraps a record that was just read. `attempts` is the number of failures that the partition's former owners
     /// blamed on the record.
-    pub(super) fn new(record: Record, queue: QueueId, attempts: u32) -> Self {
+    pub(super) fn new(record: Record, topic: Option<TopicTag>, queue: QueueId, attempts: u32) -> Self {
         let now = Instant::now();
         Self {
             record,
+            topic,
             queue,
             step: ItemStep::Deliver,
             failures: None,

@@ -222,6 +222,7 @@ impl Partitions {
             self.readable.remove(&assignment);
             return Ok(());
         };
+        let tag = self.topics.get(&*partition.topic).map(|status| status.tag);
         let mut first_position = None;
         for turn in 0..RECORDS_PER_TURN {
             if partition.leaving || !limit.admits(partition) {
@@ -280,7 +281,7 @@ impl Partitions {
                     partition.needs_other_key = false;
                 }
                 let attempts = partition.ledger.attempts(record.offset);
-                dispatcher.push(Item::new(record, (assignment, ordering_key), attempts));
+                dispatcher.push(Item::new(record, tag, (assignment, ordering_key), attempts));
             } else {
                 observer.metrics.skipped.inc();
             }

@@ -111,7 +111,9 @@ impl Work {
         if let ([item], Some(dead_letters)) = (&attempt.items[..], &self.dead_letters)
             && let ItemStep::DeadLetter(stage) = item.step
         {
-            let written = dead_letters.write(&item.record, stage, item.failures.as_ref()).await;
+            let written = dead_letters
+                .write(&item.record, item.topic, stage, item.failures.as_ref())
+                .await;
             return Some(written.map_or_else(StepOutcome::DeadLetterFailed, |()| StepOutcome::DeadLettered));
         }
         let mut payload = self.payload(attempt).await?;

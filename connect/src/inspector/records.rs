@@ -5,7 +5,7 @@ use crate::config::{KafkaProperties, Purpose};
 use crate::engine::EngineError;
 use crate::record::Record;
 use librdkafka::LoggingContext;
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::error::RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure, Resolve};
 use rdkafka::{Offset, TopicPartitionList};
@@ -60,6 +60,23 @@ impl PartitionReader {
         let commits = self.committed_offsets(wanted, QUERY_TIMEOUT)?;
         commits.elements().iter().try_for_each(|commit| commit.error())?;
         Ok(commits)
+    }
+
+    /// Commits the group's offsets in a topic again, each with the metadata that `change` makes of its present one.
+    /// Leaves out those for which `change` returns `None`. The cluster refuses this if the group has members.
+    pub fn commit_again(&self, topic: &str, change: impl Fn(&str) -> Option<String>) -> Result<(), EngineError> {
+        let mut changed = TopicPartitionList::new();
+        for commit in self.commits(topic)?.elements() {
+            if let (Offset::Offset(_), Some(metadata)) = (commit.offset(), change(commit.metadata())) {
+                let mut entry = changed.add_partition(topic, commit.partition());
+                entry.set_offset(commit.offset())?;
+                entry.set_metadata(metadata);
+            }
+        }
+        if changed.count() > 0 {
+            self.commit(&changed, CommitMode::Sync)?;
+        }
+        Ok(())
     }
 
     /// Reads the first record from `offset` on in any of `partitions`. `None` if they have none.

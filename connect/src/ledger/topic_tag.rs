@@ -31,7 +31,7 @@ impl TopicTag {
 
     /// Splits the metadata of an offset commit into the text before the tag, and the tag. `None` if the metadata has no
     /// tag.
-    pub(super) fn split(metadata: &str) -> Option<(&str, Self)> {
+    pub(crate) fn split(metadata: &str) -> Option<(&str, Self)> {
         let (rest, digits) = metadata.rsplit_once('@')?;
         let hash = |digits| u32::from_str_radix(digits, 16).ok();
         let (cluster, topic) = digits.split_at_checked(8).filter(|(_, topic)| topic.len() == 8)?;

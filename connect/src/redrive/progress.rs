@@ -1,14 +1,14 @@
 //! Which dead letters of one partition of the dead-letter topic are finished.
 //!
 //! The committed offset is the first dead letter that is left. The commit's metadata lists the finished offsets beyond
-//! it: `r1:` and an [`OffsetSet`] in base64url.
+//! it: `r1:` and an [`OffsetSet`] in base64url. A tessaridb store never expires offsets with that prefix.
 
 use crate::ledger::{MAX_METADATA_BYTES, OffsetSet};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::ops::Range;
 
-const PREFIX: &str = "r1:";
+pub(super) const PREFIX: &str = "r1:";
 const MAX_SET_BYTES: usize = (MAX_METADATA_BYTES - PREFIX.len()) / 4 * 3;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,10 +56,8 @@ impl Progress {
 
     /// The metadata to commit with [`Progress::frontier`].
     pub fn metadata(&self) -> String {
-        match self.finished.encode(self.frontier(), MAX_SET_BYTES).0 {
-            bytes if bytes.is_empty() => String::new(),
-            bytes => format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes)),
-        }
+        let (bytes, _) = self.finished.encode(self.frontier(), MAX_SET_BYTES);
+        format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 }
 

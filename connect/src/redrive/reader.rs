@@ -18,7 +18,6 @@ pub(super) struct DeadLetterReader {
     topic: Arc<str>,
     /// The progress in each partition, by its number.
     pub progress: BTreeMap<i32, Progress>,
-    committed: BTreeMap<i32, Progress>,
     /// The partitions that still have unread records.
     pub unread: BTreeSet<i32>,
 }
@@ -50,7 +49,6 @@ impl DeadLetterReader {
         Ok(Self {
             consumer,
             topic: topic.into(),
-            committed: progress.clone(),
             progress,
             unread,
         })
@@ -91,20 +89,15 @@ impl DeadLetterReader {
         Ok(record.filter(|record| record.offset < progress.end && !progress.is_finished(record.offset)))
     }
 
-    /// Commits the progress of the partitions in which it has changed.
-    pub fn commit(&mut self) -> Result<(), EngineError> {
+    /// Commits the progress of all partitions, even if it is unchanged: a starting connector may have renewed an
+    /// earlier commit.
+    pub fn commit(&self) -> Result<(), EngineError> {
         let mut list = TopicPartitionList::new();
         for (number, progress) in &self.progress {
-            if self.committed.get(number) != Some(progress) {
-                let mut entry = list.add_partition(&self.topic, *number);
-                entry.set_offset(Offset::Offset(progress.frontier()))?;
-                entry.set_metadata(progress.metadata());
-            }
+            let mut entry = list.add_partition(&self.topic, *number);
+            entry.set_offset(Offset::Offset(progress.frontier()))?;
+            entry.set_metadata(progress.metadata());
         }
-        if list.count() > 0 {
-            self.consumer.commit(&list, CommitMode::Sync)?;
-            self.committed.clone_from(&self.progress);
-        }
-        Ok(())
+        Ok(self.consumer.commit(&list, CommitMode::Sync)?)
     }
 }

@@ -21,10 +21,14 @@ pub struct Selection {
     /// Only the dead letters whose error contains this text.
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
+
+    /// Also the dead letters of a topic that was dropped and created again. Their offsets are those of the old topic.
+    #[arg(long)]
+    pub(super) include_dropped: bool,
 }
 
 impl Selection {
-    /// Whether the dead letter meets all conditions but the one on its key.
+    /// Whether the dead letter meets the conditions on its time and its error.
     pub(super) fn admits(&self, dead_letter: &DeadLetter) -> bool {
         let written = dead_letter.written.unwrap_or(0);
         self.since.is_none_or(|since| written >= since.as_millisecond())

@@ -87,6 +87,45 @@ fn a_dead_letter_is_reported_and_redriven_as_the_same_event_without_a_write() {
     assert_eq!((events.len(), &events[2].0), (3, &events[0].0));
     assert_eq!([&pipeline.topic, &pipeline.dead].map(|topic| broker.end(topic)), [2, 1]);
     assert!(broker.metadata(GROUP, &pipeline.topic).starts_with("t3:@"));
+    assert_eq!(broker.metadata("ours-redrive", &pipeline.dead), "r1:");
+}
+
+#[test]
+fn a_connector_renews_the_progress_of_redrives() {
+    let mut pipeline = Pipeline::start("", refusing(|_| true));
+    pipeline.broker.produce(&pipeline.topic, records(2));
+    pipeline.until_committed(2);
+    assert!(pipeline.connector.terminate().success());
+    let broker = &pipeline.broker;
+    let dead = &pipeline.dead;
+    assert_eq!(broker.committed("ours-redrive", dead), Offset::Invalid);
+    broker.commit("ours-redrive", dead, 1);
+    pipeline.connector.restart();
+    until("it is renewed", || broker.metadata("ours-redrive", dead) == "r1:");
+    assert_eq!(broker.committed("ours-redrive", dead), Offset::Offset(1));
+}
+
+#[test]
+fn a_dead_letter_of_a_dropped_topic_is_redriven_only_on_request() {
+    let mut pipeline = Pipeline::start("", refusing(|_| true));
+    let dead_letter = |pipeline: &mut Pipeline, value| {
+        until("a commit names the topic", || {
+            pipeline.broker.metadata(GROUP, &pipeline.topic).contains('@')
+        });
+        pipeline.broker.produce(&pipeline.topic, [("order", value)]);
+        pipeline.until_committed(1);
+        assert!(pipeline.connector.terminate().success());
+    };
+    dead_letter(&mut pipeline, "1");
+    pipeline.broker.delete_topic(&pipeline.topic);
+    pipeline.broker.topic("payments", 1);
+    pipeline.connector.restart();
+    dead_letter(&mut pipeline, "2");
+
+    pipeline.run.judge(|_| Reply::Status(202));
+    assert_eq!(pipeline.redrive(&[], 1, "1 from a dropped topic"), [2]);
+    let accepted = pipeline.redrive(&["--include-dropped"], 0, "1 dead letters accepted");
+    assert_eq!(accepted, [1]);
 }
 
 #[test]
