@@ -106,7 +106,6 @@ pub async fn run(step: MigrationStep, config: MigrationConfig, terminal: Option<
             seen: BTreeSet::new(),
             renewed: BTreeSet::new(),
         };
-        migrator.store.check_version()?;
         match step {
             MigrationStep::Plan => migrator.plan(),
             MigrationStep::Copy => migrator.copy(),

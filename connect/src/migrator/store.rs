@@ -7,7 +7,7 @@ use migration_api::MigrationRequest;
 use parking_lot::Mutex;
 use reqwest::header::CONTENT_LENGTH;
 use reqwest::{Body, Client, RequestBuilder, StatusCode, Url};
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,9 +25,7 @@ const RETRY_TIME: Duration = Duration::from_secs(40);
 /// address is probably wrong.
 const FIRST_RETRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
-/// The minimum time between two requests for a session token. In 0.2.0, a token is valid only at one member.
-/// Behind a load balancer, other members keep refusing it, and without this limit each refusal would trigger a new
-/// request.
+/// The minimum time between two requests for a session token, in case the store refuses them.
 const SESSION_INTERVAL: Duration = Duration::from_secs(30);
 /// The number of idle connections to keep open.
 const CONNECTIONS: usize = 16;
@@ -66,12 +64,6 @@ impl StoreClient {
     /// Sends a request that has no batches, and blocks until its response.
     pub fn call<T: DeserializeOwned>(&self, request: &MigrationRequest) -> Result<T, StepError> {
         Ok(Handle::current().block_on(self.send(request, Vec::new()))?.0)
-    }
-
-    /// Fails if the member is older than this program, which would otherwise show only after a round of copying.
-    pub fn check_version(&self) -> Result<(), StepError> {
-        self.call::<IgnoredAny>(&MigrationRequest::ReadMany(Vec::new()))
-            .map(drop)
     }
 
     /// Sends a request with `batches`, and retries transient failures. Returns the response and its batches.
