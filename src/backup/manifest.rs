@@ -96,10 +96,7 @@ impl Manifest {
             return Err(BackupError::damaged(&name, "has a wrong checksum"));
         };
         let Some((version, compressed)) = content.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk) else {
-            return Err(BackupError::Invalid(format!(
-                "{name} was written by a development build from before tessaridb 0.1.0. Restore it with that build, \
-                 or give --bucket an unused prefix"
-            )));
+            return Err(BackupError::Invalid(format!("{name} has an unknown format")));
         };
         check_supported(&name, u32::from_be_bytes(*version))
             .map_err(|newer| BackupError::Invalid(format!("the backup was {newer}")))?;
@@ -179,7 +176,7 @@ mod tests {
         let unreleased = [&crc32_iscsi(b"\x02zstd").to_be_bytes()[..], b"\x02zstd"].concat();
         for (object, why) in [
             (newer.to_object().unwrap(), "upgrade this node"),
-            (unreleased.into(), "a development build"),
+            (unreleased.into(), "an unknown format"),
         ] {
             let read = Manifest::from_object(manifest_name(0), 0, &object);
             assert!(

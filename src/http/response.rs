@@ -6,7 +6,6 @@ use ql::exec::Outcome;
 use ql::{Code, ErrorDetails, ScriptError, parts};
 use serde::Serialize;
 use std::borrow::Cow;
-use std::fmt::Write;
 
 fn status_of(code: Code) -> StatusCode {
     match code {
@@ -25,8 +24,6 @@ pub(super) enum Representation {
     Json,
     /// TessariQL.
     Text,
-    /// TessariQL without `\u` escapes, which a shell of 0.2.0 can't parse. Later shells escape what they print.
-    ShellText,
     /// JSON with [`parts`].
     Parts,
 }
@@ -46,16 +43,8 @@ pub(super) fn outcomes(result: Result<Vec<Outcome>, ScriptError>, form: Represen
             )
                 .into_response()
         }
-        Ok(outcomes) if matches!(form, Representation::Text | Representation::ShellText) => {
-            let mut out = String::new();
-            for outcome in &outcomes {
-                // Writing to a string cannot fail.
-                let _ = write!(out, "{outcome}");
-            }
-            if form == Representation::Text {
-                out = escaped(out);
-            }
-            out.into_response()
+        Ok(outcomes) if form == Representation::Text => {
+            escaped(outcomes.iter().map(Outcome::to_string).collect()).into_response()
         }
         Ok(outcomes) => json(StatusCode::OK, &Results { results: &outcomes }),
         Err(error) => {

@@ -276,12 +276,9 @@ fn representation(headers: &HeaderMap) -> Representation {
         .get_all(header::ACCEPT)
         .iter()
         .filter_map(|value| value.to_str().ok());
-    let agent = headers.get(header::USER_AGENT);
-    let is_shell = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"tessaridb/"));
     let first = accepted.flat_map(|value| value.split(',')).find_map(|kind| {
         let kind = kind.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
         match kind.as_str() {
-            "text/plain" if is_shell => Some(Representation::ShellText),
             "text/plain" | "text/*" => Some(Representation::Text),
             ql::parts::MEDIA_TYPE => Some(Representation::Parts),
             "application/json" | "application/*" => Some(Representation::Json),

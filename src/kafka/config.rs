@@ -16,9 +16,6 @@ pub struct KafkaConfig {
     pub partitions: u32,
     /// Cluster id reported to clients.
     pub cluster_id: String,
-    /// Whether to validate each record of a batch before accepting the batch (`--kafka-validate`). If false, only the
-    /// batch header is validated.
-    pub walk_records: bool,
     /// Default for the maximum size of a batch as sent (`max.message.bytes`). Default 1 MiB + 12.
     pub max_message_bytes: u32,
     /// Segment size reported to clients. Default 512 MiB.
@@ -49,7 +46,6 @@ impl Default for KafkaConfig {
             auto_create_limit: None,
             partitions: 1,
             cluster_id: String::new(),
-            walk_records: true,
             max_message_bytes: record::BatchLimits::DEFAULT_MAX_BATCH_BYTES as u32,
             segment_bytes: 512 << 20,
             log_dir: "data".into(),

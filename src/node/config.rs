@@ -18,7 +18,6 @@ mod tests;
 mod tls;
 mod values;
 
-pub use environment::FORMER_VARIABLES;
 pub(crate) use first_word::command_advice;
 pub use generated::{Completions, Manual};
 pub use limits::Limits;
@@ -176,13 +175,7 @@ pub struct SchemaRegistry {
     pub registry_auth_file: Option<PathBuf>,
 
     /// CA certificates to trust for the schema registry, instead of the system's CAs.
-    #[arg(
-        long,
-        alias = "registry-authority",
-        value_name = "FILE",
-        env = "TESSARIDB_REGISTRY_CA",
-        requires = "registry"
-    )]
+    #[arg(long, value_name = "FILE", env = "TESSARIDB_REGISTRY_CA", requires = "registry")]
     pub registry_ca: Option<PathBuf>,
 }
 
@@ -220,17 +213,6 @@ pub struct Kafka {
           value_parser = listeners::advertised)]
     pub kafka_advertise: Vec<PerListener<(String, u16)>>,
 
-    /// Deprecated. How to validate produced batches. With "header", the node does not validate the records, and an
-    /// invalid record can block consumers.
-    #[arg(
-        long,
-        value_enum,
-        value_name = "DEPTH",
-        env = "TESSARIDB_KAFKA_VALIDATE",
-        default_value = "records"
-    )]
-    pub kafka_validate: Validate,
-
     /// Largest accepted batch in bytes, as sent. A topic's MAX BYTES (max.message.bytes) overrides it.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_MESSAGE_BYTES",
           default_value_t = KafkaConfig::default().max_message_bytes,
@@ -255,15 +237,6 @@ pub struct Kafka {
           default_value_t = consumer_groups::DEFAULT_OFFSETS_RETENTION_MINUTES,
           value_parser = clap::value_parser!(u32).range(0..=2_147_483_647))]
     pub offsets_retention_minutes: u32,
-}
-
-/// How to validate produced batches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Validate {
-    /// Check the header, the checksum and all records.
-    Records,
-    /// Only header and checksum. For trusted producers.
-    Header,
 }
 
 /// Connections between the members of a store, with mutual TLS. The address, certificate, key and CA must be given

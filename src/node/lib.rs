@@ -133,7 +133,6 @@ impl Node {
             membership.report_load(load.source());
         }
         let engine = Engine::new(broker.clone(), auth.clone(), groups.clone(), settings)
-            .with_header_name_check(config.kafka.kafka_validate == config::Validate::Records)
             .with_backup(store.backup.clone())
             // At most half of the HTTP connections may be blocked in a read that waits for new messages. The rest stay
             // free for other scripts and health checks.

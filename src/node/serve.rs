@@ -6,7 +6,7 @@ use super::peering::{PeerPort, StopReason};
 use super::ports::{bind, listen, reserve};
 use super::{LocalStore, Node, advertise, descriptors, name_check, settings};
 use crate::commands::check;
-use crate::config::{Config, Credentials, Listen, PerListener, Validate};
+use crate::config::{Config, Credentials, Listen, PerListener};
 use crate::data_dir::{adoption, ballast};
 use crate::monitoring::diagnostics;
 use crate::monitoring::series::SeriesConfig;
@@ -34,12 +34,6 @@ use uuid::Uuid;
 pub async fn serve(config: &Config) -> anyhow::Result<()> {
     let mut signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
     tasks::spawn("sighup", log_hangups(signal(SignalKind::hangup())?));
-    if config.kafka.kafka_validate == Validate::Header {
-        tracing::warn!(
-            "--kafka-validate header is deprecated: it stores unreadable batches, which block consumers. \
-             Remove the flag"
-        );
-    }
     let config = &Box::new(descriptors::fit_connections(config));
     let mut claimed = None;
     loop {

@@ -1,7 +1,7 @@
 //! Converts flags to the configurations of the modules.
 
 use super::{Node, StoreSettings};
-use crate::config::{Config, Validate};
+use crate::config::Config;
 use auth::topic_names::TopicNames;
 use broker::{BrokerConfig, ScrubConfig};
 use cluster::raft::HostConfig;
@@ -163,7 +163,6 @@ pub fn kafka(config: &Config, node: &Node, shared: &PortLimits) -> KafkaConfig {
         names: names(config),
         auto_create_limit: auto_create_limit(config),
         partitions: flags.kafka_partitions,
-        walk_records: flags.kafka_validate == Validate::Records,
         max_message_bytes: flags.max_message_bytes,
         segment_bytes: config.storage.segment_bytes,
         log_dir: config.path.clone().unwrap_or_default().display().to_string(),

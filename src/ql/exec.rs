@@ -236,7 +236,6 @@ pub struct Engine {
     members: MemberDirectory,
     history: TrafficHistory,
     backup: Option<Arc<Backup>>,
-    checks_header_names: bool,
     response_bytes: usize,
     /// Limits the total number of partitions in which `READ .. WAIT` statements are waiting for messages.
     waits: SharedLimit,
@@ -294,7 +293,6 @@ impl Engine {
             auth,
             settings,
             backup: None,
-            checks_header_names: true,
             response_bytes: RESPONSE_BYTES,
             waits: SharedLimit::new(MAX_WAITING_PARTITIONS),
             waiting_reads: SharedLimit::new(MAX_WAITING_PARTITIONS),
@@ -313,12 +311,6 @@ impl Engine {
     /// Limits how many READs may wait for messages at the same time. Each waiting READ occupies a connection.
     pub fn with_max_waiting_reads(mut self, most: usize) -> Self {
         self.waiting_reads = SharedLimit::new(most);
-        self
-    }
-
-    /// Sets whether PRODUCE refuses header names that are not UTF-8. By default, it does.
-    pub fn with_header_name_check(mut self, checks_header_names: bool) -> Self {
-        self.checks_header_names = checks_header_names;
         self
     }
 

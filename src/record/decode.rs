@@ -73,8 +73,7 @@ pub struct Headers<'a> {
 /// One header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeaderView<'a> {
-    /// The header's key. The protocol requires UTF-8, but the key is not checked with `--kafka-validate header`, or in
-    /// a migration from Kafka.
+    /// The header's key. The protocol requires UTF-8, but a stored key may be any bytes, as after a migration.
     pub key: &'a [u8],
     /// `None` means a null value.
     pub value: Option<&'a [u8]>,

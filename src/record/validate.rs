@@ -30,12 +30,8 @@ pub struct BatchLimits {
     pub max_batch_bytes: usize,
     /// Maximal size of a batch's decompressed records.
     pub max_decompressed_bytes: u64,
-    /// If true, the records are validated too. If false, only the batch header is (`--kafka-validate header`).
-    pub walk: bool,
-    /// Whether each record must have a key, as in a compacted topic. The records are then always validated.
+    /// Whether each record must have a key, as in a compacted topic.
     pub needs_keys: bool,
-    /// Whether the header keys of validated records must be UTF-8.
-    pub utf8_header_keys: bool,
 }
 
 impl BatchLimits {
@@ -50,9 +46,7 @@ impl Default for BatchLimits {
         Self {
             max_batch_bytes: Self::DEFAULT_MAX_BATCH_BYTES,
             max_decompressed_bytes: Self::DEFAULT_MAX_DECOMPRESSED_BYTES,
-            walk: true,
             needs_keys: false,
-            utf8_header_keys: true,
         }
     }
 }
@@ -67,17 +61,16 @@ pub struct Validated {
     /// Length of the batch in bytes. As in Kafka, up to 16 more bytes may follow it in the request; they are not
     /// stored.
     pub len: usize,
-    /// The largest timestamp of a record, in ms since the epoch. With LogAppendTime, or if the records are not
-    /// validated, this is the header's `max_timestamp`.
+    /// The largest timestamp of a record, in ms since the epoch. With LogAppendTime, this is the header's
+    /// `max_timestamp`.
     ///
     /// Time lookups trust the header. If the header has another value, correct it before storing the batch
     /// ([`super::restamp_time`]), as Kafka does.
     pub max_timestamp: i64,
-    /// The smallest timestamp of the records that have a timestamp, or `i64::MAX` if there are no such records. If the
-    /// records are not validated, this is the header's `base_timestamp`.
+    /// The smallest timestamp of the records that have a timestamp, or `i64::MAX` if there are no such records.
     pub min_timestamp: i64,
-    /// The size of the records without compression, in bytes. `None` if the records are not validated.
-    pub records_bytes: Option<usize>,
+    /// The size of the records without compression, in bytes.
+    pub records_bytes: usize,
 }
 
 /// Why a produced batch is refused. Class `Invalid`: nothing was stored, and a retry won't help.
@@ -199,7 +192,7 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
     let compression = check_header(&header, header.offset_count())?;
     let mut without_key = Vec::new();
     let mut min_timestamp = i64::MAX;
-    let mut note = |index, RecordSummary { timestamp, has_key }| {
+    let note = |index, RecordSummary { timestamp, has_key }| {
         if timestamp != NO_TIMESTAMP {
             min_timestamp = min_timestamp.min(timestamp);
         }
@@ -207,21 +200,8 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
             without_key.push(index);
         }
     };
-    let (max_timestamp, records_bytes) = if limits.walk || limits.needs_keys {
-        let keys = if limits.utf8_header_keys {
-            HeaderKeys::Utf8
-        } else {
-            HeaderKeys::Any
-        };
-        let (max_timestamp, bytes) = walk(batch, &header, limits.max_decompressed_bytes, keys, note)
-            .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?;
-        (max_timestamp, Some(bytes))
-    } else {
-        let timestamp = header.base_timestamp;
-        let has_key = true;
-        note(0, RecordSummary { timestamp, has_key });
-        (header.max_timestamp, None)
-    };
+    let (max_timestamp, records_bytes) = walk(batch, &header, limits.max_decompressed_bytes, HeaderKeys::Utf8, note)
+        .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?;
     if !without_key.is_empty() {
         return Err(RecordBatchError::NoKey(without_key));
     }

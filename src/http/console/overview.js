@@ -54,7 +54,7 @@ const mostInteresting = (topics) => [...topics].sort((a, b) =>
 
 const loadsOf = (members) => new Map(members.filter((one) => one.load).map((one) => [memberId(one), one.load]));
 
-/** Adds the samples that the member took while this view was not shown. A member of 0.2.0 has none. */
+/** Adds the samples that the member took while this view was not shown. */
 async function loadHistory(signal) {
   const history = await api.history(signal).catch(() => []);
   const now = Date.now(), last = loads.all.at(-1)?.time ?? 0;
@@ -177,7 +177,7 @@ const details = (one) => h("section", { class: "panel", "aria-label": `Member ${
     ["HTTP", one.http_at ?? one.clients_at ?? (isOwn(one) ? location.host : "–")],
     ["Other members", one.at ?? "–"], ["Leads", plural(one.leading ?? 0, "range")],
     one.rack && ["Rack", one.rack],
-    one.copies !== undefined && ["Stores", `${bytes(one.bytes)} in ${plural(one.copies, "range")}`],
+    one.replicas !== undefined && ["Stores", `${bytes(one.bytes)} in ${plural(one.replicas, "range")}`],
     ["Lag", plural(one.lag ?? 0, "log entry", "log entries")],
     ["Roles", (one.roles ?? []).join(", ") || "none"], one.load && ["Memory", bytes(one.load.memory)],
     one.load && ["Free disk", `${bytes(one.load.disk_free)} of ${bytes(one.load.disk_size)}`],

@@ -73,7 +73,7 @@ struct ReceivedBatch {
     /// The topic's codec, if the batch must be converted to it.
     encoding: Option<Encoding>,
     /// The size of the records without compression, once they are validated.
-    records_bytes: Option<usize>,
+    records_bytes: usize,
 }
 
 /// Validates the request's batches, and submits them for appending. When this function returns, batches of later
@@ -263,7 +263,7 @@ fn resolve(
                     let has_codec = |codec| BatchHeader::parse(&sent).is_ok_and(|h| h.compression() == Some(codec));
                     received.push(ReceivedBatch {
                         encoding: topic_encoding(state, topic).filter(|encoding| !has_codec(encoding.codec)),
-                        records_bytes: None,
+                        records_bytes: 0,
                         limit: topic.max_bytes.unwrap_or(call.shared.config.max_message_bytes) as usize,
                         sent,
                         target,

@@ -7,8 +7,8 @@
 use super::{Config, defaults, help, shown};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{Arg, CommandFactory, FromArgMatches};
-use std::ffi::{OsStr, OsString};
+use clap::{CommandFactory, FromArgMatches};
+use std::ffi::OsString;
 
 /// The flags that open a port. With any of them, the process runs as a node.
 const PORTS: [&str; 4] = ["serve", "kafka", "resp", "cluster_address"];
@@ -16,21 +16,6 @@ const PORTS: [&str; 4] = ["serve", "kafka", "resp", "cluster_address"];
 const LOCAL_NODE: &str = "127.0.0.1:9080";
 /// Flags of a process that runs TessariQL and exits.
 const SCRIPT: [&str; 4] = ["execute", "file", "format", "parameters"];
-
-/// Variables that were renamed after a release: the flag's id, and the former name. A former name is read if the
-/// current one is not set.
-pub const FORMER_VARIABLES: [(&str, &str); 2] = [
-    ("authentication_seconds", "TESSARIDB_SIGN_IN_SECONDS"),
-    ("registry_ca", "TESSARIDB_REGISTRY_AUTHORITY"),
-];
-
-fn with_former_variable(flag: Arg) -> Arg {
-    let is_set = |name: &OsStr| std::env::var_os(name).is_some();
-    match FORMER_VARIABLES.iter().find(|(id, _)| flag.get_id() == id) {
-        Some((_, former)) if is_set(former.as_ref()) && !flag.get_env().is_some_and(is_set) => flag.env(former),
-        _ => flag,
-    }
-}
 
 impl Config {
     /// Reads the configuration of this process.
@@ -47,7 +32,7 @@ impl Config {
     /// See [`Self::read`].
     pub fn read_from(arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
         let mut arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
-        let mut command = Self::command().mut_args(with_former_variable);
+        let mut command = Self::command();
         if arguments.iter().any(|argument| argument == "-h") {
             command = help::shorten(command);
         }

@@ -43,7 +43,7 @@ pub struct Limits {
     pub max_unauthenticated: usize,
 
     /// Timeout in seconds for the TLS handshake. On the Kafka and RESP ports, it also covers authentication.
-    #[arg(long, alias = "sign-in-seconds", value_name = "SECONDS", env = "TESSARIDB_AUTHENTICATION_SECONDS",
+    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_AUTHENTICATION_SECONDS",
           default_value_t = PortLimits::default().authentication.as_secs(), hide_short_help = true,
           value_parser = clap::value_parser!(u64).range(1..=600))]
     pub authentication_seconds: u64,

@@ -3,7 +3,7 @@
 //! A node refuses them, because it might otherwise run without TLS or users. Other `TESSARIDB_` variables are ignored,
 //! because scripts and Kubernetes define such names too.
 
-use super::{Config, FORMER_VARIABLES};
+use super::Config;
 use clap::{Command, CommandFactory};
 use std::collections::BTreeSet;
 
@@ -11,7 +11,11 @@ const PREFIX: &str = "TESSARIDB_";
 /// The variables that have no flag, without the prefix.
 const WITHOUT_FLAG: [&str; 3] = ["PASSWORD", "INITIAL_USER", "INITIAL_PASSWORD"];
 /// The variables that were removed, without the prefix, each with what to do instead.
-const REMOVED: [(&str, &str); 1] = [("PACK", "set compression.type on the topics")];
+const REMOVED: [(&str, &str); 3] = [
+    ("PACK", "set compression.type on the topics"),
+    ("REGISTRY_AUTHORITY", "set TESSARIDB_REGISTRY_CA"),
+    ("SIGN_IN_SECONDS", "set TESSARIDB_AUTHENTICATION_SECONDS"),
+];
 /// The largest edit distance that counts as a misspelling.
 const MAX_TYPOS: usize = 3;
 
@@ -38,7 +42,6 @@ fn known_names() -> BTreeSet<String> {
         command.get_subcommands().for_each(|command| collect(command, names));
     }
     let mut names = BTreeSet::from(WITHOUT_FLAG.map(str::to_owned));
-    names.extend(FORMER_VARIABLES.map(|(_, name)| name.replace(PREFIX, "")));
     collect(&Config::command(), &mut names);
     names
 }

@@ -171,7 +171,7 @@ pub struct UnsafeRecover {
     pub from_snapshot: bool,
 
     /// Recover even if the members in --lost have the only replicas of some ranges. The data of those ranges is lost.
-    #[arg(long, alias = "give-up-only-copies")]
+    #[arg(long)]
     pub give_up_only_replicas: bool,
 
     /// Join the store that unsafe-recover has already recovered on another member. ID is the recovered store's new

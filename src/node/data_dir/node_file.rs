@@ -86,12 +86,7 @@ impl NodeFile {
             return Ok(None);
         }
         let Some(version) = words.next().and_then(|word| word.strip_prefix('v')?.parse().ok()) else {
-            bail!(
-                "{} was written by a development build from before tessaridb 0.1.0. Nothing in it was changed. Start \
-                 this build on an empty data directory. To keep the data, serve the old directory with the build that \
-                 wrote it, and copy its topics with a Kafka client",
-                dir.display()
-            );
+            bail!("{} has an unknown format. Nothing in it was changed", dir.display());
         };
         if let Err(newer) = check_supported("the data directory", version) {
             bail!("{} was {newer}. Nothing in it was changed", dir.display());

@@ -123,7 +123,6 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, status: 
         KafkaAddress::Reported if is_row && member.reported.kafka.is_none() => Value::Null,
         KafkaAddress::Reported | KafkaAddress::At(_) => member.kafka_address(None).map(host_and_port).into(),
     };
-    let replicas = observed.map(|observed| observed.replicas as u64);
     let clients_at = member.clients_at.as_deref().or(member.reported.serve.as_deref());
     Value::object([
         ("alive", observed.map(|observed| Value::Bool(observed.is_alive)).into()),
@@ -132,8 +131,6 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, status: 
         ("bytes", observed.and_then(|observed| observed.bytes).into()),
         ("bytes_left", bytes_left.into()),
         ("clients_at", clients_at.into()),
-        // `copies` is the name that release 0.1.0 used for the field `replicas`.
-        ("copies", replicas.into()),
         ("http_at", member.http_at.as_deref().into()),
         ("kafka_at", kafka),
         ("kafka_listeners", named_listeners(member)),
@@ -148,7 +145,7 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, status: 
         ("name", member.name.as_deref().into()),
         ("node", member.node.map(|node| node.to_string()).into()),
         ("rack", member.rack().into()),
-        ("replicas", replicas.into()),
+        ("replicas", observed.map(|observed| observed.replicas as u64).into()),
         ("roles", Value::Array(member.roles.names().map(Value::from).collect())),
         ("state", state.into()),
         ("why", why.into()),

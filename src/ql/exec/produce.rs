@@ -70,7 +70,6 @@ pub(super) async fn produce(
         writer: engine.writer.clone(),
         topic: topic.clone(),
         memory: memory.clone(),
-        checks_header_names: engine.checks_header_names,
         now_ms,
         keyless_partition: None,
         batches: BTreeMap::new(),
@@ -164,7 +163,6 @@ struct ProduceBatcher {
     writer: Arc<MessageWriter>,
     topic: Arc<Topic>,
     memory: Arc<ResponseReservation>,
-    checks_header_names: bool,
     now_ms: i64,
     /// The partition of all records that have neither a key nor a partition, so that they keep their order.
     keyless_partition: Option<u32>,
@@ -251,7 +249,6 @@ impl ProduceBatcher {
     fn validate(&mut self, batch: &[u8]) -> Result<Validated, ErrorKind> {
         let limits = BatchLimits {
             max_batch_bytes: usize::MAX,
-            utf8_header_keys: self.checks_header_names,
             ..BatchLimits::default()
         };
         match record::validate(batch, &limits) {

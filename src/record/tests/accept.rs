@@ -92,17 +92,6 @@ fn transactional_is_left_to_the_caller() {
 }
 
 #[test]
-fn header_only_does_not_look_at_records() {
-    let batch = with_records(&three(BatchBuilder::new()), b"garbage");
-    let limits = BatchLimits {
-        walk: false,
-        ..BatchLimits::default()
-    };
-    assert_eq!(validate(&batch, &limits).unwrap().max_timestamp, 3000);
-    assert!(validate(&batch, &BatchLimits::default()).is_err());
-}
-
-#[test]
 fn a_header_key_split_over_chunks() {
     // Chunks have 64 KiB. For some `pad`, each possible chunk boundary falls into the three-byte character.
     for pad in 65_500..65_540 {

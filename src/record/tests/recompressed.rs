@@ -7,7 +7,7 @@ fn job(batch: &[u8], target: Encoding, max_batch_bytes: usize) -> Recompression 
     let valid = validate(batch, &BatchLimits::default()).unwrap();
     Recompression {
         header: valid.header,
-        records_bytes: valid.records_bytes.unwrap(),
+        records_bytes: valid.records_bytes,
         target,
         max_batch_bytes,
     }

@@ -285,10 +285,9 @@ fn an_offset_delta_beyond_the_batch_is_reported_with_the_expected_one() {
 }
 
 #[test]
-fn a_compacted_topic_needs_keys_even_if_only_headers_are_validated() {
-    for (codec, walk) in CODECS.into_iter().flat_map(|codec| [(codec, true), (codec, false)]) {
+fn a_compacted_topic_needs_keys_in_every_codec() {
+    for codec in CODECS {
         let limits = BatchLimits {
-            walk,
             needs_keys: true,
             ..BatchLimits::default()
         };

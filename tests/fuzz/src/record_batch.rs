@@ -21,9 +21,7 @@ fn limits() -> BatchLimits {
     BatchLimits {
         max_batch_bytes: usize::MAX,
         max_decompressed_bytes: CAP,
-        walk: true,
         needs_keys: false,
-        utf8_header_keys: true,
     }
 }
 

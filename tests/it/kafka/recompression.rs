@@ -173,20 +173,6 @@ fn a_batch_that_grows_beyond_the_limit_fails_alone() {
 }
 
 #[test]
-fn records_are_validated_before_a_conversion_even_if_the_node_checks_only_headers() {
-    let node = Process::start(&["--kafka-validate", "header"]);
-    node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders");
-    let mut wire = Wire::connect(node.kafka);
-    create(&mut wire, "paid", 1, &[(TYPE, "gzip")]);
-    let broken = Batch::of(1, &["a"])
-        .codec(Codec::Zstd)
-        .with(|batch| batch.payload = Some(vec![1; 20]));
-    assert_eq!(produce_one(&mut wire, PAID, broken.encode().unwrap()).0, 87);
-    assert_eq!(produce_one(&mut wire, PAID, encode("a", Codec::Zstd)), (0, 0));
-    assert_eq!(codecs(&mut wire, PAID), [Compression::Gzip]);
-}
-
-#[test]
 fn growth_counts_towards_the_write_quota() {
     let (node, mut wire) = node();
     create(&mut wire, "paid", 1, &[(TYPE, "uncompressed")]);

@@ -101,15 +101,6 @@ fn exactly_the_lines_before_a_bad_one_are_stored() {
 }
 
 #[test]
-fn any_header_name_survives_on_a_node_that_accepts_it() {
-    let node = Process::start(&["--kafka-plain-names", "--kafka-validate", "header"]);
-    node.script("DEFINE TOPIC t");
-    let line = r#"{"partition":0,"offset":0,"timestamp":0,"key":"","value":null,"headers":[{"key":{"base64":"/w=="},"value":""}]}"#;
-    succeed(node.http, "produce t --format json", line);
-    assert_eq!(stored(&node, "t --format json").trim_end(), line);
-}
-
-#[test]
 fn the_statement_takes_many_records_with_timestamps_and_repeated_headers() {
     let node = node();
     let (status, error) = node.try_script("PRODUCE INTO one [{}, { partition: 1 }]");

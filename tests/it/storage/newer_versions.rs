@@ -36,7 +36,7 @@ fn a_newer_or_unreleased_directory_is_refused_and_left_untouched() {
     fs::remove_file(node.data().join("lock")).expect("a lock file");
     for (version, why) in [
         (format!("v{NEXT_VERSION}"), TOO_OLD),
-        ("8".to_owned(), "a development build"),
+        ("8".to_owned(), "an unknown format"),
     ] {
         let text = format!("tessaridb-node {version} unknown fields");
         let line = format!("{text} {:08x}\n", crc32_iscsi(text.as_bytes()));

@@ -68,8 +68,7 @@ fn read_chunks(bulk: &dyn BulkSource, request: &proto::FetchRequest) -> std::io:
     Ok(proto::FetchResponse {
         data,
         more_data,
-        // The count begins at 1, because a member of 0.2.0 takes 0 for "not reported".
-        applied_bytes: 1,
+        applied_bytes: 0,
     })
 }
 
@@ -303,7 +302,7 @@ impl RaftRpc for Service {
         }
         let mut response = read?;
         if let Some(range) = self.host.range(RangeId(range)) {
-            response.applied_bytes += range.state().applied_bytes.load(Relaxed);
+            response.applied_bytes = range.state().applied_bytes.load(Relaxed);
         }
         Ok(Response::new(response))
     }

@@ -38,7 +38,7 @@ pub(super) async fn recompress(
     };
     let mut converted_bytes = 0;
     for (index, (item, outcome)) in validated.iter_mut().enumerate() {
-        let (Ok(batch), Some(target), Some(records_bytes)) = (&mut *outcome, item.encoding, item.records_bytes) else {
+        let (Ok(batch), Some(target)) = (&mut *outcome, item.encoding) else {
             continue;
         };
         if converted_bytes >= MAX_CONVERTED_BYTES || converted.memory.last().is_some_and(BytePermit::has_overdraft) {
@@ -47,7 +47,7 @@ pub(super) async fn recompress(
         }
         let job = Recompression {
             header: batch.header,
-            records_bytes,
+            records_bytes: item.records_bytes,
             target,
             max_batch_bytes: item.limit,
         };

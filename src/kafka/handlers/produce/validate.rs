@@ -30,7 +30,6 @@ pub(super) async fn validate(
     items: Vec<ReceivedBatch>,
 ) -> Vec<(ReceivedBatch, Result<AppendBatch, BatchError>)> {
     let version = call.version;
-    let walk = call.shared.config.walk_records;
     // Check timestamps against the store's clock, which the other members confirm. Otherwise a member with a wrong
     // clock would refuse valid records.
     let now_ms = call.broker().confirmed_now_ms().await;
@@ -38,7 +37,7 @@ pub(super) async fn validate(
         items
             .into_iter()
             .map(|mut item| {
-                let outcome = check(&mut item, version, walk, now_ms, cap);
+                let outcome = check(&mut item, version, now_ms, cap);
                 (item, outcome)
             })
             .collect()
@@ -54,7 +53,7 @@ pub(super) async fn validate(
         outcomes = finished(blocking(move || {
             for (item, outcome) in &mut outcomes {
                 if exceeds_cap(outcome) {
-                    *outcome = check(item, version, walk, now_ms, MAX_DECOMPRESSED);
+                    *outcome = check(item, version, now_ms, MAX_DECOMPRESSED);
                 }
             }
             outcomes
@@ -88,16 +87,13 @@ fn is_light(items: &[ReceivedBatch]) -> bool {
     plain <= INLINE_BYTES && compressed <= INLINE_COMPRESSED
 }
 
-/// Validates one batch, and prepares it for the append. If `walk` is false, only the batch header is validated, and not
-/// the records. They are always validated in a compacted topic, and before a recompression. `cap` is the maximum
-/// decompressed size in bytes. Sets `item.records_bytes`.
-fn check(item: &mut ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u64) -> Result<AppendBatch, BatchError> {
+/// Validates one batch, and prepares it for the append. `cap` is the maximum decompressed size in bytes. Sets
+/// `item.records_bytes`.
+fn check(item: &mut ReceivedBatch, version: i16, now_ms: i64, cap: u64) -> Result<AppendBatch, BatchError> {
     let limits = BatchLimits {
         max_batch_bytes: item.limit,
         max_decompressed_bytes: cap,
-        walk: walk || item.encoding.is_some(),
         needs_keys: item.target.topic.cleanup.policy.compacts(),
-        utf8_header_keys: true,
     };
     let (mut bytes, valid) = record::validate_or_repair(&item.sent, &limits)?;
     if valid.header.is_transactional() {

@@ -1,12 +1,12 @@
 //! The names that operators' scripts, dashboards and settings rely on still exist: flags, environment variables,
-//! metrics, and the fields of `INFO`. docs/operate/upgrade.md has the promise.
+//! metrics, and the fields of `INFO`. Only the changelog can announce an exception.
 
 use super::{PASSWORD, bucket_url, define_root};
 use clap::CommandFactory;
 use harness::cluster::Cluster;
 use harness::paths;
 use harness::process::Process;
-use node::config::{Config, FORMER_VARIABLES};
+use node::config::Config;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -33,9 +33,21 @@ const SUBJECTS: [&str; 15] = [
     "CLIENTS",
 ];
 
+/// The names of the last release that the changelog lists as removed, in the order of the baseline.
+const REMOVED: [&str; 8] = [
+    "INFO FOR NODE: members copies",
+    "flag tessaridb --kafka-validate",
+    "flag tessaridb --registry-authority",
+    "flag tessaridb --sign-in-seconds",
+    "flag unsafe-recover --give-up-only-copies",
+    "variable TESSARIDB_KAFKA_VALIDATE",
+    "variable TESSARIDB_REGISTRY_AUTHORITY",
+    "variable TESSARIDB_SIGN_IN_SECONDS",
+];
+
 fn flags() -> BTreeSet<String> {
     let program = Config::command();
-    let mut names = BTreeSet::from(FORMER_VARIABLES.map(|(_, former)| format!("variable {former}")));
+    let mut names = BTreeSet::new();
     for command in program.get_subcommands().chain([&program]) {
         for flag in command.get_arguments() {
             let spellings = flag
@@ -105,19 +117,18 @@ fn the_flags_metrics_and_info_fields_of_the_last_release_still_exist() {
     }
     let released = std::fs::read_to_string(baseline).expect("a baseline");
     let removed = Vec::from_iter(released.lines().filter(|name| !current.contains(*name)));
-    assert!(removed.is_empty(), "these names were removed: {removed:#?}");
+    assert_eq!(removed, REMOVED);
 }
 
 #[test]
-fn a_former_variable_is_read_unless_the_current_one_is_set() {
-    let error_with = |variables: &[(&str, &str)]| {
-        let mut command = Command::new(paths::broker());
-        command.args(["--at", "127.0.0.1:1", "-e", "INFO FOR STORE"]);
-        let output = command.envs(variables.iter().copied()).output().expect("a program");
-        String::from_utf8_lossy(&output.stderr).into_owned()
-    };
-    let former = ("TESSARIDB_SIGN_IN_SECONDS", "never");
-    assert!(error_with(&[former]).contains("invalid value 'never'"));
-    assert!(error_with(&[former, ("TESSARIDB_AUTHENTICATION_SECONDS", "5")]).contains("nothing is listening"));
-    assert!(error_with(&[("TESSARIDB_REGISTRY_AUTHORITY", "ca.pem")]).contains("--registry <URL>"));
+fn a_node_refuses_a_renamed_variable_and_names_the_new_one() {
+    let data = tempfile::tempdir().expect("a directory");
+    let mut command = Command::new(paths::broker());
+    command.arg(data.path()).args(["--serve", "127.0.0.1:0"]);
+    let output = command
+        .env("TESSARIDB_SIGN_IN_SECONDS", "0")
+        .output()
+        .expect("a program");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("set TESSARIDB_AUTHENTICATION_SECONDS"), "{error}");
 }

@@ -75,24 +75,6 @@ fn a_disconnect_ends_the_reads_of_a_script_but_not_its_writes() {
 }
 
 #[test]
-fn a_shell_gets_text_without_escapes_that_an_older_one_can_not_parse() {
-    let store = SharedStore::start(&[]);
-    store.own("CREATE shop.db.t = { v: '\u{200f}' }");
-    let read = |agent: &str| {
-        let script = "READ FROM shop.db.t";
-        let request = format!(
-            "POST /script HTTP/1.1\r\n{}User-Agent: {agent}\r\nAccept: text/plain\r\nConnection: close\r\n\
-             Content-Length: {}\r\n\r\n{script}",
-            headers("root"),
-            script.len()
-        );
-        harness::http::http(store.node.http, &request).unwrap().1
-    };
-    assert!(read("tessaridb/0.2.0").contains('\u{200f}'));
-    assert!(read("curl/8").contains("\\u200f"));
-}
-
-#[test]
 fn a_commit_or_a_drop_of_no_offsets_writes_nothing() {
     let store = with_large_batch();
     store.user("bob", "ON shop.db ROLE editor");
