@@ -3,7 +3,7 @@
 
 use crate::review::{Destination, Review, is_from};
 use auth::topic_names::TopicNames;
-use cluster::catalog::identifier::Identifier;
+use cluster::catalog::identifier::{Identifier, Quoted};
 use cluster::catalog::{
     CatalogCommand, CatalogState, Grant, Grants, ObjectKind, Operation, PasswordHash, ResourceKind, Role, Scope, User,
     check_name, check_subject,
@@ -278,9 +278,12 @@ impl AclTrial<'_> {
                 .push("ACLs: the store has no users; declare its owner first, and name that user in [move]".to_owned());
         }
         let (name, reason, credential) = if is_subject {
-            let literal = principal.replace('\\', "\\\\").replace('\'', "\\'");
             let name = name_for_subject(&self.state, principal);
-            (name, "no user has this subject", format!("SUBJECT '{literal}'"))
+            (
+                name,
+                "no user has this subject",
+                format!("SUBJECT {}", Quoted(principal)),
+            )
         } else {
             let credential = "PASSWORD '<password>'".to_owned();
             (
