@@ -52,6 +52,7 @@ impl Scripts for Fake {
                             table: "t".to_owned(),
                             key: "1".to_owned(),
                             fields: Object::from([("value".to_owned(), Value::Bytes(b"\x01\xff".to_vec().into()))]),
+                            is_kafka: false,
                         }],
                         next: Vec::new(),
                         topic_id: None,

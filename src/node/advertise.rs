@@ -6,6 +6,7 @@
 //! partitions. If no member has an address, each member names itself the leader of all partitions.
 
 use crate::config::Config;
+use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{Catalog, CatalogState, KafkaAddress, ReportedAddresses};
 use std::net::SocketAddr;
 use storage::ids::NodeId;
@@ -52,7 +53,9 @@ pub(super) fn described(listener: &kafka::Listener, bound: SocketAddr) -> ql::ex
 pub(super) async fn warn(catalog: Catalog, node: NodeId, announced: ReportedAddresses, listener: Option<String>) {
     let (flag, clause) = match &listener {
         None if announced.kafka.is_none() => (String::new(), String::new()),
-        Some(name) if !announced.listeners.contains_key(name) => (format!("{name}="), format!("LISTENER {name} ")),
+        Some(name) if !announced.listeners.contains_key(name) => {
+            (format!("{name}="), format!("LISTENER {} ", Identifier(name)))
+        }
         _ => return,
     };
     let lacks_address = |view: &CatalogState| lacks_kafka_address(view, node, listener.as_deref()).then_some(());

@@ -34,6 +34,16 @@ pub struct TopicName {
 }
 
 impl TopicName {
+    /// Splits `namespace.database.topic`. Only the last part may have dots.
+    pub fn of_full_name(full_name: &str) -> Option<Self> {
+        let (namespace, rest) = full_name.split_once('.')?;
+        let (database, name) = rest.split_once('.')?;
+        Some(Self {
+            database: Some((namespace.to_owned(), database.to_owned())),
+            name: name.to_owned(),
+        })
+    }
+
     /// The name as shown in messages: `orders` or `shop.orders.orders`, without backticks.
     pub fn plain(&self) -> String {
         match &self.database {

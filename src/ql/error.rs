@@ -7,6 +7,8 @@ pub use details::{ErrorDetails, Reason};
 pub use script::ScriptError;
 
 use cluster::catalog::ObjectKind;
+use cluster::catalog::identifier::Quoted;
+use consumer_groups::reader_name;
 use std::fmt;
 
 /// Bytes `start..end` of the script.
@@ -118,8 +120,10 @@ pub enum ErrorKind {
     /// A group id that means no group in the caller's scope, but that a group of another scope has. Both fields are
     /// full names.
     #[error(
-        "the group {own} does not exist, but {other} reads this topic; write 'kafka:{other}' to continue that group, \
-         or 'kafka:{own}' to begin a new one"
+        "the group {own} does not exist, but {other} reads this topic; write {} to continue that group, or {} to begin \
+         a new one",
+        Quoted(&reader_name(other)),
+        Quoted(&reader_name(own))
     )]
     GroupInOtherScope { own: String, other: String },
     #[error("the group {0} already exists")]

@@ -66,6 +66,7 @@ use super::error::{Code, Error, ErrorKind, ScriptError};
 use super::parser::{MAX_WAIT, Parameters};
 use crate::parser::{MAX_UNRESERVED_MEMORY, parse_measured, value_memory};
 use crate::value::Value;
+use crate::{Exports, ReadScope};
 use auth::AuditEntry;
 use auth::topic_names::TopicNames;
 use auth::{Action, Auth, Caller, Subject, permissions_of};
@@ -176,6 +177,8 @@ impl Scripts for Engine {
                 waits_until: Instant::now() + MAX_WAIT,
                 write_delay: Duration::ZERO,
                 may_open_store: false,
+                exports: Exports::default(),
+                skipped_reads: 0,
             };
             run.admit(&statements).boxed().await?;
             let mut outcomes = Vec::with_capacity(statements.len());
@@ -360,6 +363,9 @@ struct ScriptRun<'e> {
     write_delay: Duration,
     /// Whether the last `DROP USER` had the clause `OPEN STORE`.
     may_open_store: bool,
+    exports: Exports,
+    /// The number of READs that have no result yet, or have not run because of a quota or a disconnect.
+    skipped_reads: usize,
 }
 
 impl<'e> ScriptRun<'e> {
@@ -403,7 +409,8 @@ impl<'e> ScriptRun<'e> {
                 return barrier::confirm_refusal(&engine.broker, topic, appended).await;
             }
             Statement::Read(read) => {
-                permissions.topic(&read.topic, Action::Read)?;
+                let topic = permissions.topic(&read.topic, Action::Read)?.uuid;
+                let scope = ReadScope::from(&read);
                 // Fail before reading if the response is already full. A read advances the reader's committed offsets,
                 // so failing after it would make the reader miss those messages.
                 if self.budget.left == 0 {
@@ -415,6 +422,8 @@ impl<'e> ScriptRun<'e> {
                     // response's size limit, because it can be large: a topic may have many partitions, and a script
                     // many reads.
                     self.budget.left = self.budget.left.saturating_sub(size_of_val(&next[..]));
+                    self.exports.add(topic, scope, next);
+                    self.skipped_reads -= 1;
                 }
                 return Ok(outcome);
             }
@@ -427,7 +436,11 @@ impl<'e> ScriptRun<'e> {
                 return Ok(Outcome::Value(copied.boxed().await?));
             }
             Statement::Trim(trim) => {
-                let trimmed = trim::trim(&engine.broker, &trim, &permissions);
+                if self.skipped_reads > 0 && trim.stops_at_export() {
+                    let why = "an earlier READ of this script has not run, so nothing was trimmed";
+                    return Err(ErrorKind::Unavailable(why.to_owned()));
+                }
+                let trimmed = trim::trim(&engine.broker, &trim, &self.exports, &permissions);
                 return Ok(Outcome::Value(trimmed.boxed().await?));
             }
             Statement::DropGroup(group) => drop_group::drop_group(engine, &group, &permissions).boxed().await?,

@@ -8,6 +8,7 @@
 pub mod ast;
 mod error;
 pub mod exec;
+mod exports;
 pub mod json;
 mod lexer;
 mod nearest;
@@ -21,6 +22,7 @@ mod size;
 pub mod value;
 
 pub use error::{Code, Error, ErrorDetails, ErrorKind, Reason, ScriptError, Span};
+pub use exports::{Exports, ReadScope};
 pub use nearest::nearest;
 pub use parser::{
     MAX_DEPTH, MAX_SCRIPT, MAX_STATEMENTS, MAX_VALUES, Parameters, is_complete, parse, parse_bytes, parse_literal,

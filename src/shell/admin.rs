@@ -12,20 +12,16 @@ pub(crate) use group::statement_name;
 pub(crate) use tables::is_compacted;
 pub use topic::TopicArgs;
 
-use crate::store::{JSON, ScriptTarget, StoreError};
+use crate::store::{ScriptTarget, StoreError};
 use crate::view::{Format, ReportFormat, View};
 use crate::{Shell, ShellOutcome, can_ask};
 use cluster::catalog::{ObjectKind, check_name};
+use ql::Value;
 use ql::ast::{PointInTime, TopicName};
-use ql::json::Document;
 use ql::value::{parse_duration, parse_rfc3339};
-use ql::{Reason, Value};
 use std::io::{self, Write};
 use tables::Tables;
-use terminal::{errln, escape};
-
-/// Advice if the node does not know a statement that a command has built.
-const OLDER_MEMBER: &str = "the member runs an older release: upgrade it, or choose another one with --at";
+use terminal::{errln, escape, shell_word};
 
 /// The flags of all commands for topics and groups.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -93,10 +89,7 @@ impl Admin {
         let Err(error) = result.and_then(|result| self.print(result)) else {
             return ShellOutcome::Done;
         };
-        let error = match error.without_span() {
-            error if error.reason() == Reason::Syntax => error.with_advice(OLDER_MEMBER),
-            error => error,
-        };
+        let error = error.without_span();
         errln!("tessaridb: {error}");
         error.into()
     }
@@ -143,15 +136,7 @@ impl Admin {
         if can_ask() && !self.flags.yes && !self.shell.questions(&script).iter().all(|text| is_confirmed(text)) {
             return Err(StoreError::Failed("nothing was deleted".into()));
         }
-        // JSON, because the parser of TessariQL refuses a result with over a million values.
-        let response = self.shell.ask(JSON, &script)?;
-        let value = json_tree::parse(&response)
-            .ok()
-            .and_then(|json| match json.pointer("/results/0/value") {
-                Some(value) => Document::decode(value.to_string().as_bytes(), None),
-                None => Some(Value::None),
-            });
-        value.ok_or_else(|| StoreError::Unusable("the node's response can't be read".to_owned()))
+        self.shell.info(&script)
     }
 }
 
@@ -190,8 +175,9 @@ pub(crate) fn resolve_topic(
             if plain.is_none() || check_name(ObjectKind::Topic, text).is_err() || !exists(plain_name)? {
                 return Ok(full_name);
             } else if exists(full_name)? {
-                let why =
-                    format!("{text} names two topics; write `{text}` for the plain name, or {first}.{second}.`{rest}`");
+                let plain = shell_word(&format!("`{text}`"));
+                let full = shell_word(&format!("{first}.{second}.`{rest}`"));
+                let why = format!("{text} names two topics; write {plain} for the plain name, or {full}");
                 return Err(StoreError::Failed(why.into()));
             }
         }

@@ -1,7 +1,7 @@
 //! `tessaridb advertise`: sets the address that a running node gives to Kafka clients.
 
 use super::Shell;
-use super::store::{StoreError, TEXT};
+use super::store::StoreError;
 use cluster::catalog::identifier::Identifier;
 use ql::Value;
 use std::thread;
@@ -36,6 +36,6 @@ impl Shell {
             None => format!("DEFINE REPLICA single AT 'localhost:9180' NODE {node}"),
         };
         let statement = format!("{member} KAFKA AT {}", Value::from(address));
-        self.ask(TEXT, &statement).map(drop)
+        self.ask(&statement).map(drop)
     }
 }

@@ -3,7 +3,8 @@
 //! The members leave secrets out of these results, so none reaches this process.
 
 use super::interrupt::run_within;
-use super::store::{JSON, ParameterSources};
+use super::response::{self, malformed};
+use super::store::ParameterSources;
 use super::{ReportFormat, Shell, ShellOutcome, StoreError};
 use serde_json::{Map, Value as Json, json};
 use std::fs::File;
@@ -85,7 +86,7 @@ impl Shell {
             Err(error) => return Err(error),
         };
         let members = bundle.get_mut("members").and_then(Json::as_array_mut);
-        let members = members.ok_or_else(|| self.unreadable_part())?;
+        let members = members.ok_or_else(malformed)?;
         for metrics in members.iter_mut().filter_map(|member| member.get_mut("metrics")) {
             // With one series on each line of the file, grep finds a metric.
             *metrics = metrics.as_str().unwrap_or_default().lines().collect();
@@ -107,16 +108,11 @@ impl Shell {
     fn bundle_part(&self, name: &str) -> Result<Json, StoreError> {
         let store = self.store.clone();
         let script = format!("INFO FOR {}", name.to_uppercase());
-        let request = move || store.execute(JSON, &script, &ParameterSources::new());
+        let request = move || store.execute(&script, &ParameterSources::new());
         let late = || StoreError::Unusable(format!("no response within {} seconds", STATEMENT_TIMEOUT.as_secs()));
         let response = run_within(STATEMENT_TIMEOUT, request).ok_or_else(late)??;
-        let mut response = json_tree::parse(response).unwrap_or_default();
-        let value = response.pointer_mut("/results/0/value").map(Json::take);
-        value.ok_or_else(|| self.unreadable_part())
-    }
-
-    fn unreadable_part(&self) -> StoreError {
-        StoreError::Unusable(format!("{}: the response can't be read", self.store.name()))
+        let value = response::values(&response).next().ok_or_else(malformed)?;
+        Ok(json!(value))
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::Shell;
 use super::remote::Formation;
-use super::store::{ScriptTarget, StoreError, TEXT};
-use cluster::catalog::identifier::Identifier;
+use super::store::{ScriptTarget, StoreError};
+use cluster::catalog::identifier::{Identifier, Quoted};
 use ql::Value;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -105,10 +105,7 @@ impl Shell {
         for (name, at) in members.iter().filter(|(name, _)| row(rows, name).is_none()) {
             *has_declared = true;
             let at = Value::from(at.as_str());
-            self.ask(
-                TEXT,
-                &format!("DEFINE REPLICA IF NOT EXISTS {} AT {at}", Identifier(name)),
-            )?;
+            self.ask(&format!("DEFINE REPLICA IF NOT EXISTS {} AT {at}", Identifier(name)))?;
         }
         check_joined(members, rows)
     }
@@ -126,9 +123,10 @@ fn check_joined(members: &[(String, String)], rows: &[Value]) -> Result<(), NotF
         let text = |field| row.field(field).as_str().unwrap_or_default();
         if text("at") != at {
             return Err(NotFormed::Refused(format!(
-                "{name} is declared at {}; to change that, run ALTER REPLICA {} AT '{at}'",
+                "{name} is declared at {}; to change that, run ALTER REPLICA {} AT {}",
                 text("at"),
-                Identifier(name)
+                Identifier(name),
+                Quoted(at)
             )));
         }
         match (text("state"), text("why")) {

@@ -4,7 +4,6 @@ use super::command::{self, Command};
 use super::editor::Assistant;
 use super::interrupt::Interrupts;
 use super::names::Names;
-use super::store::TEXT;
 use super::text::shown;
 use super::{Format, ScriptTarget, Shell, ShellOutcome, StoreError, response};
 use cluster::catalog::identifier::Identifier;
@@ -188,7 +187,7 @@ impl Shell {
         for name in namespaces.iter().filter_map(Value::as_str) {
             script += &format!("USE NAMESPACE {}; INFO FOR NAMESPACE; ", Identifier(name));
         }
-        let response = self.ask(TEXT, &script)?;
+        let response = self.ask(&script)?;
         Ok(format!("{}\n", Value::Array(response::values(&response).collect())))
     }
 }

@@ -25,6 +25,7 @@ mod output;
 mod paging;
 mod pipe;
 mod plain;
+mod positions;
 mod prompt;
 mod remote;
 mod response;
@@ -48,7 +49,6 @@ pub use remote::Remote;
 pub use store::{ScriptTarget, StoreError};
 pub use view::{Format, ReportFormat};
 
-use follow::Follow;
 use interrupt::{Interrupts, run_within};
 use output::Output;
 use selection::Selection;
@@ -56,7 +56,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use store::{ParameterSources, TEXT};
+use store::ParameterSources;
 use terminal::{Escaping, errln};
 use view::View;
 
@@ -144,8 +144,8 @@ impl Shell {
     /// Runs a script and writes its results, or its error.
     fn once(&mut self, script: &str, out: &mut impl Write, errors: &mut impl Write) -> ShellOutcome {
         let mut output = Output::new(self.view, out, errors);
-        let done = match Follow::find(script) {
-            Some(follow) => match follow.and_then(|follow| self.follow(&follow, &mut output)) {
+        let done = match follow::find(script) {
+            Some(clause) => match self.follow(script, clause, &mut output) {
                 Err(StoreError::Interrupted) => Ok(()),
                 ended => ended,
             },
@@ -160,9 +160,9 @@ impl Shell {
     }
 
     /// Runs a script in the namespace and database that earlier scripts selected with `USE`.
-    fn execute(&mut self, accept: &'static str, script: &str) -> Result<String, StoreError> {
+    fn execute(&mut self, script: &str) -> Result<String, StoreError> {
         let prefix = self.selected.prefix();
-        let response = self.ask(accept, &format!("{prefix}{script}"));
+        let response = self.ask(&format!("{prefix}{script}"));
         if response.is_ok() {
             self.selected.follow(script, &self.parameters);
         }
@@ -172,9 +172,7 @@ impl Shell {
     /// Waits until the store responds, and authenticates if the store requires it.
     fn contact(&self) -> Result<(), StoreError> {
         let store = self.store.clone();
-        match run_within(CONTACT_TIMEOUT, move || {
-            store.execute(TEXT, "", &ParameterSources::new())
-        }) {
+        match run_within(CONTACT_TIMEOUT, move || store.execute("", &ParameterSources::new())) {
             None => {
                 let message = format!(
                     "{}: no response in {} seconds",
@@ -183,48 +181,41 @@ impl Shell {
                 );
                 Err(StoreError::Unusable(message))
             }
-            Some(response) => self.authenticated(response, TEXT, "").map(drop),
+            Some(response) => self.authenticated(response, "").map(drop),
         }
     }
 
     /// Runs an `INFO` statement, and returns its value.
     fn info(&self, script: &str) -> Result<ql::Value, StoreError> {
-        Ok(response::values(&self.ask(TEXT, script)?).next().unwrap_or_default())
+        Ok(response::value(&self.ask(script)?))
     }
 
     /// Runs a script as it is, ignoring the namespace and database that `USE` selected. Prompts for a password if the
     /// store requires one and there is a terminal.
-    fn ask(&self, accept: &'static str, script: &str) -> Result<String, StoreError> {
-        self.authenticated(self.send(accept, script), accept, script)
+    fn ask(&self, script: &str) -> Result<String, StoreError> {
+        self.authenticated(self.send(script), script)
     }
 
     /// Returns `response`, unless the store requires authentication. In that case, prompts for credentials and sends
     /// `script` again.
-    fn authenticated(
-        &self,
-        mut response: Result<String, StoreError>,
-        accept: &'static str,
-        script: &str,
-    ) -> Result<String, StoreError> {
+    fn authenticated(&self, mut response: Result<String, StoreError>, script: &str) -> Result<String, StoreError> {
         for _ in 0..MAX_AUTHENTICATION_ATTEMPTS {
             match &response {
-                Err(StoreError::NotAuthenticated(why)) if self.authenticate(why) => {
-                    response = self.send(accept, script)
-                }
+                Err(StoreError::NotAuthenticated(why)) if self.authenticate(why) => response = self.send(script),
                 _ => break,
             }
         }
         response
     }
 
-    fn send(&self, accept: &'static str, script: &str) -> Result<String, StoreError> {
+    fn send(&self, script: &str) -> Result<String, StoreError> {
         match &self.interrupts {
-            None => self.store.execute(accept, script, &self.parameters),
+            None => self.store.execute(script, &self.parameters),
             Some(interrupts) => {
                 let store = self.store.clone();
                 let parameters = self.parameters.clone();
                 let script = script.to_owned();
-                let response = interrupts.run(move || store.execute(accept, &script, &parameters));
+                let response = interrupts.run(move || store.execute(&script, &parameters));
                 response.unwrap_or(Err(StoreError::Interrupted))
             }
         }

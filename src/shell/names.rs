@@ -3,7 +3,7 @@
 use super::interrupt::run_within;
 use super::response;
 use super::selection::Selection;
-use super::store::{ScriptTarget, TEXT};
+use super::store::ScriptTarget;
 use cluster::catalog::identifier::Identifier;
 use ql::Value;
 use std::collections::BTreeMap;
@@ -82,11 +82,9 @@ impl Names {
     fn ask(&self, script: &str) -> Value {
         let store = self.store.clone();
         let script = format!("{}{script}", self.selected.prefix());
-        let response = run_within(COMPLETION_TIMEOUT, move || {
-            store.execute(TEXT, &script, &BTreeMap::new())
-        });
+        let response = run_within(COMPLETION_TIMEOUT, move || store.execute(&script, &BTreeMap::new()));
         response
-            .and_then(|response| response::values(&response.ok()?).next())
+            .and_then(|response| Some(response::value(&response.ok()?)))
             .unwrap_or_default()
     }
 }

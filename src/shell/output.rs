@@ -1,6 +1,7 @@
 //! Writes results to standard output as they arrive, and notes and progress to standard error.
 
-use super::response::{Part, part};
+use super::positions::Printed;
+use super::response::{LIMITED, Part, part};
 use super::table::{Row, message, row_count};
 use super::text::shown;
 use super::view::View;
@@ -33,6 +34,7 @@ pub(super) struct Output<'w> {
     pub(super) is_closed: bool,
     /// Whether a note has said that messages or their values are missing.
     pub(super) lacks_messages: bool,
+    pub(super) printed: Printed,
 }
 
 impl<'w> Output<'w> {
@@ -49,6 +51,7 @@ impl<'w> Output<'w> {
             is_following: false,
             is_closed: false,
             lacks_messages: false,
+            printed: Printed::default(),
         }
     }
 
@@ -63,6 +66,7 @@ impl<'w> Output<'w> {
         if self.is_closed {
             return Ok(());
         }
+        self.printed.add(line);
         if line.starts_with("-- ") {
             return self.note(line);
         }
@@ -115,8 +119,7 @@ impl<'w> Output<'w> {
         self.end_result()?;
         self.lacks_messages |= line.starts_with("-- lapsed: ") || line.starts_with("-- too large: ");
         // Scripts count the lines of an ordinary read, so the reminder of the default limit is never among them.
-        let is_comment =
-            matches!(self.view.format, Format::Table | Format::Tessariql) && !line.starts_with("-- limited: ");
+        let is_comment = matches!(self.view.format, Format::Table | Format::Tessariql) && !line.starts_with(LIMITED);
         if is_comment {
             self.push(escape(line).as_bytes());
         }

@@ -6,7 +6,8 @@
 use super::follow::RETRY_PAUSE;
 use super::interrupt::{Interrupts, run_within};
 use super::output::Output;
-use super::store::{ParameterSources, TEXT};
+use super::response::UNFINISHED;
+use super::store::ParameterSources;
 use super::{ScriptTarget, Shell, StoreError};
 use ql::Reason;
 use ql::ast::{Read, ReadStart, Statement};
@@ -15,6 +16,8 @@ use ql::{MessagePosition, Parameters};
 use std::thread;
 use std::time::{Duration, Instant};
 
+/// The LIMIT of a read that returns all messages.
+pub(super) const NO_LIMIT: u64 = i64::MAX.unsigned_abs();
 /// How many bytes of pages a read with LAST keeps.
 const KEPT_BYTES: usize = 8 << 20;
 /// How long a page is retried after its first transient error. That covers a failover.
@@ -27,47 +30,39 @@ pub(super) struct Page {
     /// The messages and notes, in TessariQL.
     text: String,
     /// The field `next` of a partial response. After LAST, it has the ends of the partitions.
-    next: Vec<MessagePosition>,
+    pub(super) next: Vec<MessagePosition>,
     /// The read that continues a partial response.
     pub(super) rest: Option<Read>,
 }
 
 impl Page {
-    /// Creates a page from the fields of a response. Ignores `rest` unless it is a read that changes nothing.
-    pub(super) fn new(text: String, next: &str, rest: Option<&str>) -> Self {
-        let next: Vec<u64> = serde_json::from_str(next).unwrap_or_default();
-        let rest = rest.and_then(
-            |rest| match ql::parse(rest, &Parameters::new()).ok()?.pop()?.statement {
-                Statement::Read(read) if read.consumer.is_none() => Some(read),
-                _ => None,
-            },
-        );
-        Self {
-            text,
-            next: next.into_iter().map(MessagePosition).collect(),
-            rest,
-        }
-    }
-
-    /// Parses a response in TessariQL. If the read can be continued, removes the notes that say so.
-    fn parse(mut text: String) -> Self {
-        let notes = text
-            .split_inclusive('\n')
-            .rev()
-            .take_while(|line| line.starts_with("-- "));
+    /// Parses a response. If a read that changes nothing continues it, removes the notes that say so.
+    pub(super) fn parse(mut text: String) -> Self {
+        let lines = text.split_inclusive('\n').rev();
+        let notes = lines.take_while(|line| line.starts_with("-- "));
         let start = text.len() - notes.map(str::len).sum::<usize>();
         let notes = text.split_off(start);
         let field = |name: &str| notes.lines().find_map(|line| line.strip_prefix(name));
-        let mut page = Self::new(text, field("-- next: ").unwrap_or_default(), field("-- rest: "));
-        for line in notes.split_inclusive('\n') {
-            let is_about_rest = ["-- unfinished: ", "-- next: ", "-- rest: "]
+        let next: Vec<u64> = serde_json::from_str(field("-- next: ").unwrap_or_default()).unwrap_or_default();
+        let rest =
+            field("-- rest: ").and_then(
+                |rest| match ql::parse(rest, &Parameters::new()).ok()?.pop()?.statement {
+                    Statement::Read(read) if read.consumer.is_none() => Some(read),
+                    _ => None,
+                },
+            );
+        let is_about_rest = |line: &str| {
+            [UNFINISHED, "-- next: ", "-- rest: "]
                 .iter()
-                .any(|name| line.starts_with(name));
-            if page.rest.is_none() || !is_about_rest {
-                page.text.push_str(line);
-            }
-        }
-        page
+                .any(|name| line.starts_with(name))
+        };
+        text.extend(
+            notes
+                .split_inclusive('\n')
+                .filter(|line| rest.is_none() || !is_about_rest(line)),
+        );
+        let next = next.into_iter().map(MessagePosition).collect();
+        Self { text, next, rest }
     }
 }
 
@@ -215,7 +210,7 @@ impl Shell {
                 if let ScriptTarget::Remote(remote) = &store {
                     remote.open_session();
                 }
-                store.execute(TEXT, &script, &ParameterSources::new())
+                store.execute(&script, &ParameterSources::new())
             };
             let Some(response) = self.interruptible(|| run_within(PAGE_TIMEOUT, request))? else {
                 return Err(StoreError::Unusable(format!(

@@ -7,6 +7,7 @@
 mod client;
 mod consume;
 mod consumer;
+mod decode;
 mod input;
 mod json;
 mod line;
@@ -18,6 +19,7 @@ mod start;
 pub use consume::ConsumeArgs;
 pub use produce::ProduceArgs;
 
+use bytes::Bytes;
 use terminal::errln;
 
 /// How a line represents a record.
@@ -29,12 +31,27 @@ enum LineFormat {
     Json,
 }
 
-/// Parses a separator. A tab is hard to type, so `\t` means one, as in kcat.
-fn separator(text: &str) -> Result<String, &'static str> {
-    if text.is_empty() {
-        return Err("give at least one character");
+/// Parses a separator, with kcat's escapes `\t`, `\n`, `\r` and `\xNN`.
+fn separator(text: &str) -> Result<Bytes, &'static str> {
+    let mut bytes = Vec::new();
+    let mut rest = text.as_bytes();
+    loop {
+        let (byte, length) = match rest {
+            [] if bytes.is_empty() => return Err("give at least one character"),
+            [] => return Ok(bytes.into()),
+            [b'\\', b't', ..] => (b'\t', 2),
+            [b'\\', b'n', ..] => (b'\n', 2),
+            [b'\\', b'r', ..] => (b'\r', 2),
+            [b'\\', b'x', digits @ ..] => {
+                let digit = |at: usize| char::from(*digits.get(at)?).to_digit(16);
+                let (high, low) = digit(0).zip(digit(1)).ok_or(r"\x needs two hexadecimal digits")?;
+                ((16 * high + low) as u8, 4)
+            }
+            [byte, ..] => (*byte, 1),
+        };
+        bytes.push(byte);
+        rest = &rest[length..];
     }
-    Ok(text.replace("\\t", "\t"))
 }
 
 /// Prints a message on standard error, unless that is closed.

@@ -3,7 +3,6 @@
 mod addresses;
 mod attempt;
 mod network;
-mod previous_release;
 
 pub(crate) use attempt::AttemptError;
 
@@ -69,8 +68,7 @@ struct NodeResponse {
 impl NodeResponse {
     /// The error in the body, if it has one.
     fn error(&self) -> Option<ErrorDetails> {
-        let error = self.field("error")?;
-        Some(serde_json::from_str(&self.text).unwrap_or_else(|_| previous_release::details(&error)))
+        self.field("error").and_then(|_| serde_json::from_str(&self.text).ok())
     }
 
     /// Whether an authentication error names a statement. Earlier statements have then run, and must not be repeated.
@@ -138,7 +136,7 @@ impl Remote {
             return;
         }
         // Ignore a failure to open the session: requests then keep sending the password.
-        let opened = self.send("session", "", "application/json").ok();
+        let opened = self.send("session", "").ok();
         let token = opened.and_then(|opened| opened.field("token")).map(Zeroizing::new);
         let mut user = self.user.lock();
         user.no_session = token.is_none();
@@ -196,18 +194,13 @@ impl Remote {
         })
     }
 
-    /// Runs a script and returns its results in the media type `accept`.
-    pub(super) fn execute(
-        &self,
-        script: &str,
-        parameters: &ParameterSources,
-        accept: &str,
-    ) -> Result<String, StoreError> {
+    /// Runs a script and returns its results in TessariQL.
+    pub(super) fn execute(&self, script: &str, parameters: &ParameterSources) -> Result<String, StoreError> {
         let body = serde_json::json!({ "script": script, "parameters": parameters }).to_string();
-        let mut response = self.send("script", &body, accept)?;
+        let mut response = self.send("script", &body)?;
         if response.status == 401 && !response.has_run() && self.user.lock().session.take().is_some() {
             // The session has ended, so the script did not run. Send it again with the password.
-            response = self.send("script", &body, accept)?;
+            response = self.send("script", &body)?;
         }
         if response.status == 200 {
             return Ok(response.text);
@@ -257,10 +250,10 @@ impl Remote {
     }
 
     /// Posts `body`. It goes to a second member only if the first has certainly not received it.
-    fn send(&self, path: &str, body: &str, accept: &str) -> Result<NodeResponse, StoreError> {
+    fn send(&self, path: &str, body: &str) -> Result<NodeResponse, StoreError> {
         let post = || {
             self.choose()
-                .map(|()| self.post(path, "application/json", accept).send(body))
+                .map(|()| self.post(path, "application/json", "text/plain").send(body))
         };
         let mut response = post()?;
         if self.addresses.has_several() && response.as_ref().is_err_and(network::was_not_sent) {

@@ -3,7 +3,7 @@
 mod load;
 
 use super::interrupt::run_within;
-use super::store::{ParameterSources, TEXT};
+use super::store::ParameterSources;
 use super::table::Row;
 use super::text::{bytes, shown};
 use super::{ReportFormat, Shell, StoreError, response};
@@ -76,9 +76,9 @@ impl Shell {
     /// The result of `INFO FOR LOAD`, or an object with the field `error`.
     fn load(&self) -> Value {
         let store = self.store.clone();
-        let request = move || store.execute(TEXT, "INFO FOR LOAD", &ParameterSources::new());
+        let request = move || store.execute("INFO FOR LOAD", &ParameterSources::new());
         let error = match run_within(LOAD_TIMEOUT, request) {
-            Some(Ok(text)) => return response::values(&text).next().unwrap_or_default(),
+            Some(Ok(text)) => return response::value(&text),
             Some(Err(error)) => error.to_string(),
             None => format!("no response within {} seconds", LOAD_TIMEOUT.as_secs()),
         };

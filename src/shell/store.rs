@@ -99,21 +99,11 @@ impl StoreError {
 /// Parameter values as TessariQL literals, by name.
 pub(super) type ParameterSources = BTreeMap<String, String>;
 
-/// The media type of responses in TessariQL.
-pub(super) const TEXT: &str = "text/plain";
-/// The media type of responses in JSON. JSON has more details about reads than TessariQL text, but fewer types.
-pub(super) const JSON: &str = "application/json";
-
 impl ScriptTarget {
-    /// Runs a script and returns its results as [`TEXT`] or [`JSON`]. Blocks.
-    pub(super) fn execute(
-        &self,
-        accept: &str,
-        script: &str,
-        parameters: &ParameterSources,
-    ) -> Result<String, StoreError> {
+    /// Runs a script and returns its results in TessariQL. Blocks.
+    pub(super) fn execute(&self, script: &str, parameters: &ParameterSources) -> Result<String, StoreError> {
         let (scripts, caller, runtime) = match self {
-            Self::Remote(remote) => return remote.execute(script, parameters, accept),
+            Self::Remote(remote) => return remote.execute(script, parameters),
             Self::Local {
                 scripts,
                 caller,
@@ -130,10 +120,7 @@ impl ScriptTarget {
         let running = runtime.spawn(async move { scripts.execute(caller, script.into(), parameters).await });
         let ended = |error: JoinError| StoreError::Unusable(format!("the script ended early: {error}"));
         let results = runtime.block_on(running).map_err(ended)??;
-        Ok(match accept {
-            JSON => serde_json::json!({ "results": results }).to_string(),
-            _ => results.iter().map(Outcome::to_string).collect(),
-        })
+        Ok(results.iter().map(Outcome::to_string).collect())
     }
 
     /// The data directory of a local store, or the address of a remote node.

@@ -15,6 +15,8 @@ const FIRST_COLUMNS: [&str; 5] = ["namespace", "database", "name", "partition", 
 /// A table is used only if the terminal has space for the other columns plus this many characters of the last column.
 /// The terminal wraps the rest of that column.
 const MIN_LAST_COLUMN_WIDTH: usize = 20;
+/// Cells are padded to at most this width, so that one huge cell does not enlarge all rows.
+const MAX_PADDING: usize = 256;
 
 /// How tables are laid out.
 #[derive(Clone, Copy, Debug)]
@@ -145,7 +147,10 @@ fn table(out: &mut String, columns: &[Column<'_>], screen: usize) {
         format!(" {}", cells.join(" | ")).trim_end().to_owned() + "\n"
     };
     out.push_str(&row(&|column| pad(&escape(column.name), column.width, Alignment::Left)));
-    let dashes: Vec<String> = columns.iter().map(|column| "-".repeat(column.width + 2)).collect();
+    let dashes: Vec<String> = columns
+        .iter()
+        .map(|column| "-".repeat(column.width.min(MAX_PADDING) + 2))
+        .collect();
     out.extend(dashes.join("+").chars().take(screen));
     out.push('\n');
     for index in 0..columns[0].cells.len() {
@@ -156,7 +161,7 @@ fn table(out: &mut String, columns: &[Column<'_>], screen: usize) {
 }
 
 fn pad(text: &str, to: usize, alignment: Alignment) -> String {
-    let blanks = " ".repeat(to.saturating_sub(width(text)));
+    let blanks = " ".repeat(to.min(MAX_PADDING).saturating_sub(width(text)));
     match alignment {
         Alignment::Right => blanks + text,
         _ => text.to_owned() + &blanks,
@@ -321,6 +326,17 @@ mod tests {
         assert_eq!(narrow.show(response), list);
         assert_eq!(expanded.show(response), list);
         assert_eq!(WIDE.show("[]\n"), "(0 rows)\n");
+    }
+
+    #[test]
+    fn one_huge_cell_does_not_enlarge_the_other_rows() {
+        let huge = "x".repeat(100_000);
+        let response = format!("[{{ a: '{huge}', b: 1 }}{}]\n", ", { a: 'x', b: 1 }".repeat(100));
+        let pipe = Layout {
+            width: usize::MAX,
+            ..WIDE
+        };
+        assert!(pipe.show(&response).len() < 2 * huge.len());
     }
 
     #[test]

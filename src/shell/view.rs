@@ -85,10 +85,18 @@ impl View {
         }
     }
 
-    /// Formats an error that `script` caused.
+    /// Formats an error that `script` caused. If the script has several lines, the error names its line.
     pub(super) fn error(self, script: &str, error: &StoreError) -> String {
+        let mut error = error.clone().into_details();
+        if let Some(span) = error.span.filter(|_| script.trim_end().contains('\n')) {
+            let before = script.trim_end().bytes().take(span.start);
+            let line = 1 + before.filter(|byte| *byte == b'\n').count();
+            let record = error.record.take().map(|number| format!("record {number}: "));
+            error.message = format!("line {line}: {}{}", record.unwrap_or_default(), error.message);
+            error.span = error.span.filter(|_| self.errors_on_terminal);
+        }
         if self.errors_on_terminal {
-            underlined(script, error.clone().into_details())
+            underlined(script, error)
         } else {
             escape(&error.to_string()).into_owned()
         }

@@ -20,6 +20,17 @@ async function runScript({ page, go, field }, text) {
   await page.keyboard.press("Control+Enter");
 }
 
+check("only a Kafka record is shown as one, whatever the fields of a message", async (tools) => {
+  await node.topics("alike");
+  await node.script(`USE main.main; PRODUCE INTO alike { value: 'hi' };
+    CREATE alike = { headers: [], key: NULL, timestamp: NULL, value: '6869' }`);
+  const alike = '{"headers":[],"key":null,"timestamp":null,"value":"6869"}';
+  await tools.go(topicPage("alike"));
+  await shows(tools.page, [alike, "hi"]);
+  await runScript(tools, "READ FROM main.main.alike");
+  for (const text of [alike, "hi"]) await tools.page.getByLabel("Results").getByText(text, { exact: true }).waitFor();
+});
+
 describe("the editor", async () => {
   await node.topics("test", "test_keep");
 

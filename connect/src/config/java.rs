@@ -6,6 +6,8 @@ mod untranslated;
 
 use super::{ConfigError, RegistryConfig, invalid};
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 use terminal::shell_word;
 use untranslated::{Treatment, treatment};
@@ -45,7 +47,9 @@ pub(super) struct JavaProperties {
 impl JavaProperties {
     /// Reads the file. `is_overridden` says whether `[kafka]` has a property whose name has the given prefix.
     pub fn read(path: &Path, is_overridden: impl Fn(&str) -> bool) -> Result<Self, ConfigError> {
-        let bytes = std::fs::read(path).map_err(|e| invalid(format!("cannot read {}: {e}", path.display())))?;
+        let mut bytes = Vec::new();
+        let read = File::open(path).and_then(|file| text_file::decoded(file).read_to_end(&mut bytes));
+        read.map_err(|e| invalid(format!("cannot read {}: {e}", path.display())))?;
         // Java reads Latin-1, but most editors write UTF-8.
         let text = String::from_utf8(bytes).unwrap_or_else(|e| e.into_bytes().into_iter().map(char::from).collect());
         Self::parse(&text, is_overridden).map_err(|why| invalid(format!("{}: {why}", path.display())))

@@ -65,7 +65,7 @@ pub async fn run(config: &ConnectorConfig, topic: String, quiet: bool) -> Result
 fn read_input() -> mpsc::Receiver<io::Result<Bytes>> {
     let (sender, receiver) = mpsc::channel(1);
     std::thread::spawn(move || {
-        let mut input = io::stdin().lock();
+        let mut input = text_file::decoded(io::stdin().lock());
         let mut buffer = vec![0; 64 * 1024];
         loop {
             let chunk = match input.read(&mut buffer) {

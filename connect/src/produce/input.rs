@@ -46,17 +46,34 @@ pub(super) struct Fields {
     _value: IgnoredAny,
     value_base64: Option<String>,
     #[serde(default)]
-    headers: Vec<(String, HeaderValue)>,
+    headers: Vec<Header>,
     partition: Option<i32>,
     /// The full name of the value's Protobuf message.
     pub message: Option<String>,
 }
 
+/// A pair, or an object as `tessaridb consume` prints it.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Header {
+    key: HeaderPart,
+    value: Option<HeaderPart>,
+}
+
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "header values are text, null or {\"base64\": \"..\"}")]
-enum HeaderValue {
-    Text(Option<String>),
+enum HeaderPart {
+    Text(String),
     Bytes(Binary),
+}
+
+impl HeaderPart {
+    fn bytes(&self) -> Result<Vec<u8>, PublishError> {
+        match self {
+            Self::Text(text) => Ok(text.clone().into_bytes()),
+            Self::Bytes(Binary { base64 }) => Ok(bytes("headers", base64)?.to_vec()),
+        }
+    }
 }
 
 impl<'a> Input<'a> {
@@ -97,12 +114,10 @@ impl<'a> Input<'a> {
         if let Some(partition) = self.fields.partition.filter(|p| *p < 0) {
             return Err(PublishError::Invalid(format!("partition {partition}: use 0 or more")));
         }
-        let headers = self.fields.headers.iter().map(|(name, value)| {
-            let value = match value {
-                HeaderValue::Text(text) => text.clone().map(String::into_bytes),
-                HeaderValue::Bytes(Binary { base64 }) => Some(bytes("headers", base64)?.to_vec()),
-            };
-            Ok((name.clone(), value))
+        let headers = self.fields.headers.iter().map(|Header { key, value }| {
+            let name = String::from_utf8(key.bytes()?);
+            let name = name.map_err(|_| PublishError::Invalid("headers: a name must be UTF-8".into()))?;
+            Ok((name, value.as_ref().map(HeaderPart::bytes).transpose()?))
         });
         Ok(OutgoingRecord {
             key,
@@ -188,6 +203,14 @@ mod tests {
             record.headers,
             headers.map(|(name, value)| (name.to_owned(), value.map(<[u8]>::to_vec)))
         );
+    }
+
+    #[test]
+    fn headers_also_come_as_consume_prints_them() {
+        let pairs = r#"{"value":1,"headers":[["a","x"],["b",null],["c",{"base64":"AAE="}]]}"#;
+        let objects = r#"{"value":1,"headers":[{"key":{"base64":"YQ=="},"value":"x"},{"key":"b"},
+            {"key":"c","value":{"base64":"AAE="}}]}"#;
+        assert_eq!(read(objects), read(pairs));
     }
 
     #[test]

@@ -159,7 +159,8 @@ function reading(from, { partition, after, until, topicId, since, last, key, tex
  * that in `options` to run it. */
 export async function read(from, options, signal) {
   const [{ records, next, topic_id: topicId, notes = [] }] = await ask(options.rest ?? reading(from, options), signal);
-  const messages = records.map(({ value }) => ({ ...value, partition: Number(value.partition ?? options.partition) }));
+  const messages = records.map(({ value, kafka }) =>
+    ({ ...value, kafka, partition: Number(value.partition ?? options.partition) }));
   return { messages, next, topicId, notes, rest: notes.find((note) => note.kind === "unfinished")?.rest };
 }
 

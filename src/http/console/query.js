@@ -118,7 +118,7 @@ function examples() {
 }
 
 const withRecords = (results) => results.map((result) =>
-  ({ ...result, records: result.records?.map(({ value: message }) => ({ ...message, ...record(message) })) }));
+  ({ ...result, records: result.records?.map(({ value: one, kafka }) => ({ ...one, ...record({ ...one, kafka }) })) }));
 
 function shown(result, runInstead, redraw) {
   if (result.kind === "done") return note("Done");

@@ -29,22 +29,10 @@ function isJson({ text = "" }) {
   }
 }
 
-const isBytes = (one) => one === null || (typeof one === "string" && one.length % 2 === 0 && !/[^0-9a-f]/.test(one));
-
-/** Whether this is how the store shows the record of a Kafka client. */
-function isRecord(value) {
-  if (Object.keys(value).sort().join() !== "headers,key,timestamp,value") return false;
-  // A timestamp is a number only if it is too far away for a date.
-  const time = value.timestamp;
-  if (!(time === null || /^\d+-\d\d-\d\dT[\d:.]+Z$/.test(time) || Math.abs(Number(time)) > 6e13)) return false;
-  const isHeader = (one) => typeof one?.key === "string" && isBytes(one.value);
-  return isBytes(value.key) && isBytes(value.value) && Array.isArray(value.headers) && value.headers.every(isHeader);
-}
-
-/** A message of the store as a record. Messages written with TessariQL have no key, and their value is JSON. */
-export function record({ value }) {
+/** A message of the store as a record. Without the mark `kafka`, it has no key, and its value is JSON. */
+export function record({ value, kafka }) {
   if (!value) return { key: NULL, value: NULL, headers: [], isTooLarge: true };
-  if (!isRecord(value)) return { key: NULL, value: fromText(json(value)), headers: [], fields: value };
+  if (!kafka) return { key: NULL, value: fromText(json(value)), headers: [], fields: value };
   const headers = value.headers.map((one) => ({ name: one.key, value: fromHex(one.value) }));
   return { key: fromHex(value.key), value: fromHex(value.value), headers, timestamp: value.timestamp };
 }

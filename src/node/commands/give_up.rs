@@ -9,6 +9,7 @@ use crate::{StoreSettings, runtime, settings};
 use anyhow::{Context, bail, ensure};
 use backup::{SavedOffsets, find_saved, open_bucket};
 use partition_log::{Offset, PartitionLog, RepairStart};
+use ql::ast::TopicName;
 use std::ops::Range;
 use std::sync::Arc;
 use storage::fs::Overlay;
@@ -57,18 +58,18 @@ async fn remove_damaged(storage: &Storage, what: &GiveUp) -> anyhow::Result<Vec<
     let topic = topic.with_context(|| format!("there is no topic {}", what.topic))?;
     let log = storage.logs.get(PartitionId::new(topic.id.0, what.partition));
     let log = log.with_context(|| format!("the data directory has no records of partition {}", what.partition))?;
+    let name = TopicName::of_full_name(&what.topic).context("the topic needs its full name")?;
     let mut report = Vec::new();
     for gap in rewrite(&log, Offset(what.from)..Offset(what.to + 1), &mut report)? {
         let offsets = format!("offsets {} to {}", gap.start, gap.end - 1);
         match &what.bucket {
             Some(url) => match find_saved(open_bucket(url)?, topic, what.partition, gap.start.0..gap.end.0).await {
                 Ok(saved) if saved.offsets.is_empty() => report.push(format!("the backup lacks {offsets}")),
-                Ok(saved) => report.extend(describe_saved(&saved, &what.topic)),
+                Ok(saved) => report.extend(describe_saved(&saved, &name)),
                 Err(error) => report.push(format!("can't tell whether the backup has {offsets}: {error}")),
             },
             None if catalog.backup_schedule().is_some() => report.push(format!(
-                "the backup may have {offsets}: start the node, and run RESTORE TOPIC {} AS another name",
-                what.topic
+                "the backup may have {offsets}: start the node, and run RESTORE TOPIC {name} AS another name"
             )),
             None => {}
         }
@@ -76,7 +77,7 @@ async fn remove_damaged(storage: &Storage, what: &GiveUp) -> anyhow::Result<Vec<
     Ok(report)
 }
 
-fn describe_saved(saved: &SavedOffsets, topic: &str) -> impl Iterator<Item = String> {
+fn describe_saved(saved: &SavedOffsets, topic: &TopicName) -> impl Iterator<Item = String> {
     saved.offsets.iter().map(move |offsets| {
         format!(
             "the backup has offsets {} to {}: start the node, and run RESTORE TOPIC {topic} AT {} AS another name",

@@ -42,6 +42,9 @@ pub struct ErrorDetails {
     /// The number of the record that `PRODUCE` has refused, from 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub record: Option<usize>,
+    /// The full ids of the groups that a group's id may mean: the one that exists, and a new one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
     /// Whether earlier statements of the script have changed something.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partly_applied: bool,
@@ -98,6 +101,10 @@ impl From<&Error> for ErrorDetails {
             message: shortened(message),
             span: error.span,
             record,
+            groups: match kind {
+                ErrorKind::GroupInOtherScope { own, other } => vec![other.clone(), own.clone()],
+                _ => Vec::new(),
+            },
             partly_applied: false,
         }
     }

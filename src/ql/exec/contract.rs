@@ -121,6 +121,7 @@ impl ScriptRun<'_> {
     /// Runs one statement of the script under its [`Contract`].
     pub(super) async fn run(&mut self, statement: Statement) -> Result<Outcome, ErrorKind> {
         let needs_client = Contract::of(&statement).needs_client;
+        self.skipped_reads += usize::from(matches!(statement, Statement::Read(_)));
         let outcome = match statement {
             Statement::Copy(copy) => self.copy_groups(copy).boxed().await,
             statement => self.run_atomic(statement).await,

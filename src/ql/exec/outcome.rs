@@ -73,6 +73,8 @@ pub struct ResultRecord {
     pub key: String,
     /// The message's fields: `appended`, `position` and `value`, and `partition` if `key` includes the partition.
     pub fields: Object,
+    /// Whether `value` has the parts of a Kafka record, and is not a message of TessariQL or of a Redis client.
+    pub is_kafka: bool,
 }
 
 impl ResultRecord {
@@ -90,7 +92,12 @@ impl ResultRecord {
             key = format!("{partition}:{position}");
         }
         let table = topic.name.clone();
-        Self { table, key, fields }
+        Self {
+            table,
+            key,
+            fields,
+            is_kafka: false,
+        }
     }
 }
 
@@ -205,9 +212,12 @@ impl Display for Outcome {
 
 impl Serialize for ResultRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut record = serializer.serialize_struct("Record", 2)?;
+        let mut record = serializer.serialize_struct("Record", 2 + usize::from(self.is_kafka))?;
         record.serialize_field("id", &format_args!("{}:{}", self.table, self.key))?;
         record.serialize_field("value", &self.fields)?;
+        if self.is_kafka {
+            record.serialize_field("kafka", &true)?;
+        }
         record.end()
     }
 }
@@ -222,6 +232,7 @@ mod tests {
             table: "t".to_owned(),
             key: "0:1".to_owned(),
             fields: Object::from([("value".to_owned(), Value::Null)]),
+            is_kafka: false,
         };
         let note = Note::Lapsed {
             consumer: "c".to_owned(),

@@ -128,13 +128,14 @@ async fn produce_one(
     let value = record.map(|record| record_value(&record, &batches[0].header));
     let appended = engine.writer.store(&batches).await?.remove(0);
     let partition = (topic.partitions.len() > 1).then_some(batches[0].partition.index);
-    let record = ResultRecord::message(
+    let mut record = ResultRecord::message(
         &topic,
         partition,
         appended.base_offset,
         appended.append_ms,
         value.into(),
     );
+    record.is_kafka = true;
     Ok(Outcome::messages(vec![record]))
 }
 

@@ -338,13 +338,10 @@ impl TopicRead<'_> {
         }));
         let records = messages.into_iter().map(|message| {
             let partition = several.then_some(message.partition);
-            ResultRecord::message(
-                self.topic,
-                partition,
-                message.offset,
-                message.appended_ms,
-                message.value.unwrap_or(Value::None),
-            )
+            let value = message.value.unwrap_or(Value::None);
+            let mut record = ResultRecord::message(self.topic, partition, message.offset, message.appended_ms, value);
+            record.is_kafka = message.is_kafka;
+            record
         });
         let records = records.collect();
         let topic_id = Some(self.topic.id.0);

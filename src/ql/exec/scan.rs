@@ -120,6 +120,7 @@ pub(super) struct FoundMessage {
     pub(super) appended_ms: i64,
     /// `None` if the message is too large for any response.
     pub(super) value: Option<Value>,
+    pub(super) is_kafka: bool,
     size: usize,
     memory: usize,
     /// The index of the message's partition in `Scan::partitions`.
@@ -370,6 +371,7 @@ impl Scan {
                         appended_ms: append_ms,
                         size: if fits { size(&record) } else { OBJECT_BYTES },
                         value: fits.then(|| record_value(&record, &header)),
+                        is_kafka: !header.is_documents(),
                         partition_index: index,
                     };
                     self.add(rank, message);

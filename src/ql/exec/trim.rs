@@ -4,10 +4,10 @@ use super::check_writable;
 use super::leader_retry::{retry_in_topic, with_commit_timeout};
 use super::permissions::StatementPermissions;
 use super::reset::{PartitionTarget, resolve_target};
-use crate::MessagePosition;
 use crate::ast::TrimTopic;
 use crate::error::ErrorKind;
 use crate::value::Value;
+use crate::{Exports, MessagePosition};
 use auth::Action;
 use broker::Broker;
 use cluster::catalog::CleanupPolicy;
@@ -22,6 +22,7 @@ const CONCURRENT_TRIMS: usize = 256;
 pub(super) async fn trim(
     broker: &Broker,
     trim: &TrimTopic,
+    exports: &Exports,
     permissions: &StatementPermissions<'_>,
 ) -> Result<Value, ErrorKind> {
     let action = if trim.preview { Action::Describe } else { Action::Delete };
@@ -35,7 +36,12 @@ pub(super) async fn trim(
     }
     // The offsets are fixed here, so that a retry never deletes messages that were written meanwhile.
     let resolve = || resolve_target(broker, topic, trim.partition, trim.to, permissions);
-    let targets = retry_in_topic(broker, topic.id, resolve).await?;
+    let mut targets = retry_in_topic(broker, topic.id, resolve).await?;
+    for target in targets.iter_mut().filter(|_| trim.stops_at_export()) {
+        if let Some(end) = exports.end(topic.uuid, target.index) {
+            target.to = target.to.min(end.next_offset()).max(target.offsets.log_start);
+        }
+    }
     let mut counts = Vec::with_capacity(targets.len());
     for target in &targets {
         let offsets = target.offsets.log_start..target.to;

@@ -6,6 +6,7 @@ use crate::{Shell, ShellOutcome};
 use clap::{Args, Subcommand};
 use ql::ast::{Info, ResetGroup, ResetTarget, Statement, TopicName};
 use ql::{MessagePosition, Reason, Value};
+use terminal::Quoted;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -125,13 +126,16 @@ fn with_queue_advice(admin: &Admin, name: &str, error: StoreError) -> StoreError
         return error;
     }
     let queues = admin.execute("INFO FOR QUEUES").unwrap_or_default();
-    let mut names = queues.items().iter().map(|queue| queue.field("name").as_str());
-    if !names.any(|queue| queue == Some(name)) {
+    let mut queues = queues.items().iter();
+    let queue = queues.find(|queue| queue.field("name").as_str() == Some(name));
+    let Some(topic) = queue.and_then(|queue| TopicName::of_full_name(queue.field("topic").as_str()?)) else {
         return error;
-    }
+    };
     let message = format!(
-        "{name} is a queue, and not a consumer group. `group list --queues` shows it. `group delete` deletes a share \
-         group, and the statement DROP GROUP '{name}' ON TOPIC .. deletes any other queue"
+        "{} is a queue, and not a consumer group. `group list --queues` shows it. `group delete` deletes a share \
+         group. To delete any other queue, run DROP GROUP {} ON TOPIC {topic}",
+        Quoted(name),
+        Quoted(name)
     );
     StoreError::Failed(message.into())
 }
@@ -204,11 +208,6 @@ fn reset(admin: &Admin, arguments: &ResetArgs, is_new: bool) -> Result<AdminResu
             preview: arguments.dry_run,
         }));
         let mut partitions = match result {
-            Err(error) if error.reason() == Reason::Syntax && matches!(to, ResetTarget::Timestamp(_)) => {
-                let why = "this member runs 0.2.0, which can't reset to a timestamp; upgrade it, choose another member \
-                           with --at, or add --by-arrival";
-                return Err(StoreError::Failed(why.into()));
-            }
             Err(error) if done > 0 && !arguments.dry_run => {
                 let done = Vec::from_iter(topics[..done].iter().map(TopicName::plain)).join(", ");
                 let why = format!("the offsets in {done} were reset; in {topic}: {}", error.without_span());

@@ -31,7 +31,7 @@ fn size(of: &Value, name: &str) -> Value {
 fn duration(of: &Value, name: &str) -> Option<String> {
     match of.field(name) {
         Value::Duration(time) => Some(text::exact_duration(*time)),
-        other => ql::value::parse_duration(other.as_str()?).map(text::exact_duration),
+        _ => None,
     }
 }
 
@@ -89,14 +89,12 @@ fn retention(topic: &Value) -> Value {
 pub(super) fn topics(out: &mut String, topics: &Value, layout: Layout) {
     let problem = |topic: &Value, name| Value::from(number(topic, name).filter(|count| *count > 0));
     let rows = topics.items().iter().map(|topic| {
-        // A member of 0.2.0 counts a silent partition as empty, but then leaves out `written`.
-        let sum = |figure| or_unknown(number(topic, "written").and(Some(figure)).into());
         row([
             ("name", field(topic, "name")),
             ("partitions", field(topic, "partitions")),
             ("replicas", field(topic, "replication")),
-            ("offsets", sum(field(topic, "messages"))),
-            ("size", sum(size(topic, "bytes"))),
+            ("offsets", or_unknown(field(topic, "messages"))),
+            ("size", or_unknown(size(topic, "bytes"))),
             ("retention", retention(topic)),
             ("leaderless", problem(topic, "leaderless")),
             ("under-replicated", problem(topic, "under_replicated")),
@@ -218,27 +216,37 @@ pub(super) fn group(out: &mut String, group: &Value, layout: Layout) {
         ("assignment", field(group, "protocol")),
     ]);
     list(out, &facts);
+    let owners = owners(members);
     for topic in topics {
         let full_name = ["namespace", "database", "name"].map(|part| shown(topic.field(part)));
         let names = [shown(topic.field("name")), full_name.join(".")];
         let rows = topic.field("each").items().iter();
-        let rows = Vec::from_iter(rows.map(|partition| progress(partition, owner(members, &names, partition))));
+        let owner = |partition| {
+            let index = number(partition, "partition")?;
+            names
+                .iter()
+                .find_map(|name| owners.get(&(name.as_str(), index)).copied())
+        };
+        let rows = Vec::from_iter(rows.map(|partition| progress(partition, owner(partition))));
         section(out, layout, &format!("topic {}", terminal::escape(&names[1])), &rows);
     }
     section(out, layout, "members", &Vec::from_iter(members.iter().map(member)));
 }
 
-/// The member to which a partition is assigned. Members use either of the topic's `names`.
-fn owner<'v>(members: &'v [Value], names: &[String], partition: &Value) -> Option<&'v Value> {
-    let has_partition = |assigned: &Value| {
-        names.contains(&shown(assigned.field("topic")))
-            && assigned
-                .field("partitions")
-                .items()
-                .contains(partition.field("partition"))
-    };
-    let mut members = members.iter();
-    members.find(|member| member.field("assigned").items().iter().any(has_partition))
+/// The member to which each partition is assigned, by the short or full name that the member uses for the topic.
+fn owners(members: &[Value]) -> BTreeMap<(&str, i64), &Value> {
+    let mut owners = BTreeMap::new();
+    for member in members {
+        for assigned in member.field("assigned").items() {
+            let topic = assigned.field("topic").as_str().unwrap_or_default();
+            for partition in assigned.field("partitions").items() {
+                if let Value::Int(index) = partition {
+                    owners.entry((topic, *index)).or_insert(member);
+                }
+            }
+        }
+    }
+    owners
 }
 
 fn progress(partition: &Value, owner: Option<&Value>) -> Row {

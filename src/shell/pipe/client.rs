@@ -8,7 +8,7 @@ use crate::remote::{AttemptError, Remote};
 use bytes::Bytes;
 use ql::ast::TopicName;
 use ql::json::Document;
-use ql::{Reason, parts};
+use ql::{Reason, Value, parts};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -67,7 +67,6 @@ impl StopSignal {
 /// After which failures a statement is sent again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Repeat {
-    IfNotDone,
     /// Also after an unknown outcome, because the store recognises a repeated batch.
     Idempotent,
     /// Also after an unknown outcome, because running the statement twice does no harm. The time in which a quota
@@ -131,34 +130,41 @@ impl StatementClient {
         }
     }
 
+    /// Runs an `INFO` statement, and returns its value.
+    pub(super) fn info(&mut self, statement: &str) -> Result<Value, AttemptError> {
+        let json = self
+            .run(statement, &[], Repeat::UnlessRefused)?
+            .value::<Box<RawValue>>()?;
+        Ok(Document::decode(json.get().as_bytes(), None).unwrap_or_default())
+    }
+
     /// Resolves a topic's name from the command line.
     pub(super) fn topic(&mut self, name: &str) -> Result<TopicName, AttemptError> {
-        let info = |script: &str| {
-            let response = self.run(script, &[], Repeat::UnlessRefused);
-            match response.and_then(|response| response.value::<Box<RawValue>>()) {
-                Ok(json) => Ok(Document::decode(json.get().as_bytes(), None).unwrap_or_default()),
-                Err(AttemptError::Refused(details)) => Err(StoreError::Failed(details)),
-                Err(failure) => Err(StoreError::Temporary(failure.to_string().into())),
-            }
+        let info = |statement: &str| {
+            self.info(statement).map_err(|failure| match failure {
+                AttemptError::Refused(details) => StoreError::Failed(details),
+                failure => StoreError::Temporary(failure.to_string().into()),
+            })
         };
         resolve_topic(name, info).map_err(|error| AttemptError::Refused(error.into_details()))
     }
 
-    /// Runs one statement. Does not repeat it if the node has never responded, because the address is probably wrong.
+    /// Runs one statement.
     pub(super) fn run(&mut self, statement: &str, parts: &[Bytes], repeat: Repeat) -> Result<Response, AttemptError> {
-        let body = Bytes::from(parts::encode(statement.as_bytes(), parts));
+        let response = self.post("script", parts::encode(statement.as_bytes(), parts).into(), repeat)?;
+        let (json, parts) = parts::decode(response).ok_or_else(malformed)?;
+        Ok(Response { json, parts })
+    }
+
+    /// Does not repeat the request if the node has never responded, because the address is probably wrong.
+    pub(super) fn post(&mut self, path: &'static str, body: Bytes, repeat: Repeat) -> Result<Bytes, AttemptError> {
         // The time for retries counts from the first failure, because that may itself have been a timeout.
         let mut deadline = None;
         let mut max_idle = MAX_IDLE;
         self.had_unknown_outcome = false;
         loop {
-            let failure = match self.attempt(body.clone(), max_idle, repeat) {
+            let failure = match self.attempt(path, body.clone(), max_idle, repeat) {
                 Ok(response) => return Ok(response),
-                // A member of another release may still be able to settle the earlier attempt.
-                Err(failure) if self.had_unknown_outcome && failure.reason() == Reason::Syntax => {
-                    self.remote.note_failure();
-                    AttemptError::NotDone("the member runs an older release, which can't repeat the request".into())
-                }
                 Err(failure) => failure,
             };
             let is_first = deadline.is_none();
@@ -167,16 +173,10 @@ impl StatementClient {
             if is_first || (is_read && failure.reason() == Reason::AboveQuota) {
                 deadline = Some(Instant::now() + self.timeout);
             }
-            let is_safe = match failure {
-                AttemptError::NotDone(_) => true,
-                AttemptError::Refused(_) => false,
-                AttemptError::Unknown(_) => {
-                    self.had_unknown_outcome = true;
-                    repeat != Repeat::IfNotDone
-                }
-            };
+            self.had_unknown_outcome |= matches!(failure, AttemptError::Unknown(_));
+            let is_refused = matches!(failure, AttemptError::Refused(_));
             let is_late = !is_first && Some(Instant::now()) >= deadline;
-            if !is_safe || is_late || self.stop.is_set() || !self.remote.has_responded() {
+            if is_refused || is_late || self.stop.is_set() || !self.remote.has_responded() {
                 return Err(failure);
             }
             if is_first {
@@ -189,16 +189,22 @@ impl StatementClient {
         }
     }
 
-    fn attempt(&mut self, body: Bytes, max_idle: Duration, repeat: Repeat) -> Result<Response, AttemptError> {
+    fn attempt(
+        &mut self,
+        path: &'static str,
+        body: Bytes,
+        max_idle: Duration,
+        repeat: Repeat,
+    ) -> Result<Bytes, AttemptError> {
         let remote = self.remote.clone();
         let timeout = self.timeout + WAIT;
         let sent = body.len();
         let begun = Instant::now();
-        let request = move || remote.attempt(&body, max_idle, timeout);
+        let request = move || remote.attempt(path, &body, max_idle, timeout);
         // A slow response may be due to a quota. Only a member that does not respond at all is left for another one.
         let checked = Cell::new(begun);
         let is_lost = || {
-            let is_due = repeat != Repeat::IfNotDone && checked.get().elapsed() > SILENCE;
+            let is_due = checked.get().elapsed() > SILENCE;
             let is_lost = is_due && self.remote.leave_if_silent();
             checked.update(|at| if is_due { Instant::now() } else { at });
             is_lost
@@ -213,8 +219,7 @@ impl StatementClient {
         } else {
             self.window = (2 * (sent + response.len())).clamp(self.window, MAX_WINDOW);
         }
-        let (json, parts) = parts::decode(response).ok_or_else(malformed)?;
-        Ok(Response { json, parts })
+        Ok(response)
     }
 
     /// The exit status after a failure.

@@ -7,6 +7,8 @@ use super::start::StartOffset;
 use super::{LineFormat, report};
 use crate::admin::point_in_time;
 use crate::remote::Remote;
+use bytes::Bytes;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use ql::ast::PointInTime;
 use std::io::{self, ErrorKind, IsTerminal};
 
@@ -14,7 +16,7 @@ const EXAMPLES: &str = "Examples:
   tessaridb consume shop.orders.payments
   tessaridb consume payments --last 10 --print key,value
   tessaridb consume payments --partition 0 --offset 5 -n 1 --print offset,headers,value
-  tessaridb consume payments --from-beginning --until-end --format json > payments.jsonl
+  tessaridb consume payments --until-end --format json > payments.jsonl
   tessaridb consume payments --since 2h --until 1h | grep c-17
   tessaridb consume payments --group export --until-end >> payments.txt
 
@@ -39,7 +41,17 @@ pub struct ConsumeArgs {
 
     /// The text between the fields of --print. Without --print, prints the key, this text and the value [default: \t]
     #[arg(long, short = 'K', alias = "key-separator", value_name = "TEXT", value_parser = super::separator)]
-    pub(super) separator: Option<String>,
+    pub(super) separator: Option<Bytes>,
+
+    /// What a line that is not JSON has for a null key, value or header value.
+    #[arg(long, value_name = "TEXT", default_value = "null")]
+    pub(super) null: String,
+
+    /// Print Avro, Protobuf and JSON Schema as JSON. The node needs --registry. --decode=value leaves out the keys.
+    #[arg(long, value_name = "PART,..", num_args = 0..=1, require_equals = true, value_delimiter = ',',
+          default_missing_value = "key,value", value_parser = PossibleValuesParser::new(["key", "value"])
+              .map(|part| if part == "key" { Field::Key } else { Field::Value }))]
+    pub(super) decode: Vec<Field>,
 
     /// Begin with the oldest record, instead of the next new one.
     #[arg(long)]
@@ -55,7 +67,7 @@ pub struct ConsumeArgs {
           conflicts_with_all = ["from_beginning", "offset", "since", "until", "group"])]
     pub(super) last: Option<u64>,
 
-    /// Stop at the end that the topic has now, instead of waiting for new records.
+    /// Stop at the end that the topic has now, instead of waiting for new records. Alone, implies --from-beginning.
     #[arg(long, short = 'e')]
     pub(super) until_end: bool,
 
@@ -93,9 +105,7 @@ impl ConsumeArgs {
             report("a JSON line has all fields; leave out --print and --separator");
             return 2;
         }
-        if self.until_end && self.begins_at_end() {
-            report("--until-end alone begins and stops at the end; add --from-beginning, --offset, --since or --group");
-        } else if self.begins_at_end() && io::stdout().is_terminal() {
+        if self.begins_at_end() && io::stdout().is_terminal() {
             report("waiting for new records; for the stored ones, add --from-beginning or --last 10");
         }
         let flags = self.clone();
@@ -121,7 +131,7 @@ impl ConsumeArgs {
 
     pub(super) fn begins_at_end(&self) -> bool {
         let has_start = self.from_beginning || self.offset.is_some() || self.last.is_some() || self.since.is_some();
-        !has_start && self.until.is_none() && self.group.is_none()
+        !has_start && !self.until_end && self.until.is_none() && self.group.is_none()
     }
 
     /// The fields of a line that is not JSON.

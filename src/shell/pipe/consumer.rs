@@ -1,6 +1,7 @@
 //! The work of `tessaridb consume`: read batches, write their records, and only then commit their offsets.
 
 use super::client::{Repeat, Response, StatementClient, WAIT, malformed};
+use super::decode::Lines;
 use super::output::LineOutput;
 use super::start::{StartOffset, last_records};
 use super::{ConsumeArgs, report};
@@ -10,8 +11,9 @@ use bytes::Bytes;
 use ql::ast::{self, ConsumeStep, OffsetMove, PointInTime};
 use record::{BatchDecodeError, BatchLimits, RecordReader, batch_crc, split_batches};
 use serde::Deserialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
+use terminal::shell_word;
 use uuid::Uuid;
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,6 +21,8 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// The least time that an empty read takes. A node does not wait for records while it stops, or for a large statement.
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+/// The most partitions in a request while records keep coming. A response has only a part of them.
+const REQUEST_PARTITIONS: usize = 128;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConsumeError {
@@ -38,6 +42,11 @@ pub(super) enum ConsumeError {
     ReversedTimes,
     #[error("the output is incomplete, because records were deleted before they were read")]
     Overtaken,
+    #[error("the group has no offsets, but another one with its id reads this topic; write --group {} to continue that \
+             group, or --group {} to begin a new one", shell_word(.existing), shell_word(.new))]
+    AmbiguousGroup { existing: String, new: String },
+    #[error("can't decode {0}")]
+    Schema(String),
     #[error("interrupted")]
     Interrupted,
 }
@@ -106,8 +115,6 @@ struct ConsumeCursor {
     /// The offset at which to stop, or `i64::MAX` for no end.
     end: i64,
     committed: Option<i64>,
-    /// When the partition last had records. The one that has waited longest is read first.
-    served: Option<Instant>,
 }
 
 impl ConsumeCursor {
@@ -115,7 +122,6 @@ impl ConsumeCursor {
         next: 0,
         end: i64::MAX,
         committed: None,
-        served: None,
     };
 
     /// A partition without an end is never done, even if the group has committed the greatest offset.
@@ -131,6 +137,10 @@ pub(super) struct Consumer<'c> {
     topic: ast::TopicName,
     topic_id: Option<Uuid>,
     cursors: BTreeMap<u32, ConsumeCursor>,
+    /// The partitions that are not done. The one that has waited longest is first.
+    queue: VecDeque<u32>,
+    /// Whether the last response had no records. The next request then waits in all partitions.
+    is_idle: bool,
     /// The time of `--until`, while it is in the future.
     until: Option<PointInTime>,
     /// How many more records may be printed.
@@ -145,11 +155,14 @@ impl<'c> Consumer<'c> {
         if flags.has_reversed_times() {
             return Err(ConsumeError::ReversedTimes);
         }
+        let topic = client.topic(&flags.topic)?;
         let mut consumer = Self {
             flags,
-            topic: client.topic(&flags.topic)?,
+            output: LineOutput::open(flags, Lines::new(&flags.decode, &topic, client)?)?,
+            topic,
             client,
-            output: LineOutput::open(flags)?,
+            queue: VecDeque::new(),
+            is_idle: false,
             topic_id: None,
             cursors: BTreeMap::new(),
             until: flags.until,
@@ -177,7 +190,6 @@ impl<'c> Consumer<'c> {
                     next,
                     end,
                     committed: row.committed,
-                    served: None,
                 },
             );
         }
@@ -192,6 +204,8 @@ impl<'c> Consumer<'c> {
             report("the group continues at its offsets; to begin again, run `tessaridb group reset`");
         }
         consumer.resolve_until()?;
+        let unfinished = consumer.cursors.iter().filter(|(_, cursor)| !cursor.is_done());
+        consumer.queue = unfinished.map(|(index, _)| *index).collect();
         Ok(consumer)
     }
 
@@ -224,7 +238,7 @@ impl<'c> Consumer<'c> {
     }
 
     fn is_done(&self) -> bool {
-        self.left == 0 || self.cursors.values().all(|cursor| cursor.is_done())
+        self.left == 0 || self.queue.is_empty()
     }
 
     fn send(&mut self, step: ConsumeStep) -> Result<Response> {
@@ -237,7 +251,15 @@ impl<'c> Consumer<'c> {
             id: self.topic_id,
             step,
         };
-        Ok(self.client.run(&statement.to_string(), &[], repeat)?)
+        match self.client.run(&statement.to_string(), &[], repeat) {
+            Err(AttemptError::Refused(ref details)) if let [existing, new] = &details.groups[..] => {
+                Err(ConsumeError::AmbiguousGroup {
+                    existing: existing.clone(),
+                    new: new.clone(),
+                })
+            }
+            response => Ok(response?),
+        }
     }
 
     fn offsets(&mut self, since: Option<PointInTime>) -> Result<Vec<OffsetRow>> {
@@ -276,6 +298,7 @@ impl<'c> Consumer<'c> {
             self.flags.until_end || self.flags.last.is_some() || (self.flags.until.is_some() && self.until.is_none());
         if self.flags.partition.is_none() && !has_end {
             let added = self.cursors.len() as u32..count;
+            self.queue.extend(added.clone());
             self.cursors
                 .extend(added.map(|partition| (partition, ConsumeCursor::NEW_PARTITION)));
         }
@@ -283,19 +306,19 @@ impl<'c> Consumer<'c> {
 
     /// Writes out the records of one response.
     fn read(&mut self) -> Result<()> {
-        let mut unfinished: Vec<_> = self.cursors.iter().filter(|(_, cursor)| !cursor.is_done()).collect();
-        unfinished.sort_by_key(|(_, cursor)| cursor.served);
-        let offsets = unfinished
-            .iter()
-            .map(|(index, cursor)| (**index, cursor.next))
-            .collect();
+        let count = if self.is_idle { usize::MAX } else { REQUEST_PARTITIONS };
+        let requested = self.queue.iter().take(count);
+        let offsets = Vec::from_iter(requested.map(|index| (*index, self.cursors[index].next)));
+        let count = offsets.len();
+        let waits = count == self.queue.len();
         let begun = Instant::now();
         let response = self.send(ConsumeStep::Batches {
             offsets,
             max_bytes: Some(self.client.window),
-            wait: Some(WAIT),
+            wait: waits.then_some(WAIT),
         })?;
         let result: TopicBatches = response.value()?;
+        let had_until = self.until.is_some();
         self.add_partitions(result.partitions);
         // The time may have passed during the read.
         self.resolve_until()?;
@@ -304,16 +327,32 @@ impl<'c> Consumer<'c> {
                 self.write(row, response.parts.get(row.batches).ok_or_else(malformed)?)?;
             }
         }
-        if result.each.is_empty() {
+        self.rotate(count, &result.each);
+        if had_until {
+            self.queue.retain(|index| !self.cursors[index].is_done());
+        }
+        if self.is_idle && waits {
             std::thread::sleep(IDLE_INTERVAL.saturating_sub(begun.elapsed()));
         }
-        Ok(self.output.flush()?)
+        self.output.flush(self.client)
+    }
+
+    /// Reorders the first `count` partitions of the queue after a response. One that was passed over keeps its place,
+    /// unless all were.
+    fn rotate(&mut self, count: usize, rows: &[BatchRow]) {
+        self.is_idle = rows.is_empty();
+        let served = BTreeSet::from_iter(rows.iter().map(|row| row.partition));
+        let requested = self.queue.drain(..count);
+        let (mut moved, kept): (Vec<_>, Vec<_>) =
+            requested.partition(|index| rows.is_empty() || served.contains(index));
+        kept.into_iter().rev().for_each(|index| self.queue.push_front(index));
+        moved.retain(|index| !self.cursors[index].is_done());
+        self.queue.extend(moved);
     }
 
     fn write(&mut self, row: &BatchRow, batches: &Bytes) -> Result<()> {
         let partition = row.partition;
         let cursor = self.cursors.get_mut(&partition).ok_or_else(malformed)?;
-        cursor.served = Some(Instant::now());
         self.has_uncommitted = true;
         let from = row.from.min(cursor.end);
         if from > cursor.next {
@@ -337,7 +376,7 @@ impl<'c> Consumer<'c> {
                     return Ok(());
                 }
                 if (cursor.next..cursor.end).contains(&record.offset.0) && !header.is_control() {
-                    self.output.write(partition, &record)?;
+                    self.output.write(self.client, partition, &record)?;
                     self.left -= 1;
                     cursor.next = record.offset.0 + 1;
                 }

@@ -15,7 +15,7 @@ const MAX_BATCH_BYTES: usize = ql::MAX_SCRIPT - 1024;
 /// JSON takes up to two bytes for each byte of a value.
 const MAX_LINE_BYTES: u64 = 2 * ql::MAX_SCRIPT as u64;
 
-/// The records of consecutive lines.
+/// The records of consecutive lines. A line that is skipped has a batch without bytes.
 pub(super) struct LineBatch {
     partition: Option<u32>,
     bytes: Bytes,
@@ -24,15 +24,15 @@ pub(super) struct LineBatch {
 
 impl LineBatch {
     /// Calls `visit` with the number, the partition and the record of each of the `lines`, until it breaks. The first
-    /// line of `batches` has the number 0.
+    /// line of `batches` has the number 0. Returns the first line that is left.
     pub(super) fn visit(
         batches: &[Self],
         lines: Range<usize>,
         mut visit: impl FnMut(usize, Option<u32>, CopiedRecord<'_>) -> ControlFlow<()>,
-    ) {
+    ) -> usize {
         let mut line = 0;
         for batch in batches {
-            if line + batch.count <= lines.start {
+            if line + batch.count <= lines.start || batch.bytes.is_empty() {
                 line += batch.count;
                 continue;
             }
@@ -43,26 +43,12 @@ impl LineBatch {
                 if line >= lines.end
                     || (is_wanted && visit(line, batch.partition, CopiedRecord::of(record, &header)).is_break())
                 {
-                    return;
+                    return line.min(lines.end);
                 }
                 line += 1;
             }
         }
-    }
-
-    /// Batches with only these `lines` of `batches`, each with its partition.
-    pub(super) fn select(batches: &[Self], lines: Range<usize>) -> Vec<(Option<u32>, Bytes)> {
-        let mut selected = Vec::new();
-        let mut open = OpenBatch::default();
-        Self::visit(batches, lines, |_, partition, record| {
-            selected.extend(open.push(partition, record));
-            ControlFlow::Continue(())
-        });
-        selected.extend(open.close());
-        selected
-            .into_iter()
-            .map(|batch| (batch.partition, batch.bytes))
-            .collect()
+        lines.end
     }
 }
 
@@ -171,7 +157,18 @@ impl LineInput {
 
     fn read(&self, flags: &LineFlags, open: &mut OpenBatch) -> Result<(), String> {
         let too_large = || "the record is too large: the limit is just under 16 MiB; use a Kafka client".to_owned();
-        let mut input = BufReader::with_capacity(1 << 20, io::stdin().lock());
+        let mut stdin = io::stdin().lock();
+        // The search for a byte order mark would hold back a first line of one character.
+        let is_plain = match stdin.fill_buf() {
+            Ok([]) => return Ok(()),
+            start => start.is_ok_and(|start| start[0].is_ascii()),
+        };
+        let input: Box<dyn Read> = if is_plain {
+            Box::new(stdin)
+        } else {
+            Box::new(text_file::decoded(stdin))
+        };
+        let mut input = BufReader::with_capacity(1 << 20, input);
         let mut line = Vec::new();
         // The buffered bytes behind the last line feed.
         let mut unfinished = 0;
@@ -193,6 +190,16 @@ impl LineInput {
                 now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
             }
             let text = line.strip_suffix(b"\n").unwrap_or(&line);
+            let text = text.strip_suffix(b"\r").unwrap_or(text);
+            if flags.skips(text) {
+                self.add(open.close());
+                self.add(Some(LineBatch {
+                    partition: None,
+                    bytes: Bytes::new(),
+                    count: 1,
+                }));
+                continue;
+            }
             flags.parse(text, now_ms, |partition, record| {
                 if record.size() + 4 * record.headers.len() + 128 > MAX_BATCH_BYTES {
                     return Err(too_large());

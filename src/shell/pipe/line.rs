@@ -2,6 +2,7 @@
 
 use super::LineFormat;
 use super::json::JsonRecord;
+use bytes::Bytes;
 use record::{Compression, CopiedRecord, HeaderView, Offset, TimestampType};
 
 /// The flags that say what a line means. kcat and rpk have the same short names.
@@ -15,15 +16,17 @@ pub(super) struct LineFlags {
     #[arg(long, short, value_name = "KEY")]
     key: Option<String>,
 
-    /// Split each line into its key and its value, at the first occurrence of this text. \t means a tab.
+    /// Split each line into its key and its value, at the first occurrence of this text. \t means a tab, and
+    /// \x1f that byte.
     #[arg(long, short = 'K', alias = "separator", value_name = "TEXT", value_parser = super::separator)]
-    pub(super) key_separator: Option<String>,
+    pub(super) key_separator: Option<Bytes>,
 
     /// Add a header to each record. Can be repeated.
     #[arg(long = "header", short = 'H', value_name = "NAME=VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
 
-    /// Store an empty value as null. In a compacted topic, such a record deletes its key.
+    /// Store an empty value as null, and also an empty key before the separator. In a compacted topic, a null value
+    /// deletes its key.
     #[arg(long, short = 'Z')]
     tombstone: bool,
 
@@ -45,6 +48,11 @@ fn header(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl LineFlags {
+    /// Whether `line` is only white space, and can't be a record in this format.
+    pub(super) fn skips(&self, line: &[u8]) -> bool {
+        line.trim_ascii().is_empty() && self.parse(line, 0, |_, _| Ok(())).is_err()
+    }
+
     /// Calls `add` with the record of `line`, and with its partition if that is given.
     ///
     /// # Errors
@@ -72,12 +80,13 @@ impl LineFlags {
             partition = partition.or_else(|| json.partition.filter(|_| !self.repartition));
         } else if let Some(separator) = &self.key_separator {
             let mut windows = line.windows(separator.len());
-            if let Some(at) = windows.position(|window| window == separator.as_bytes()) {
-                record.key = Some(&line[..at]);
+            if let Some(at) = windows.position(|window| window == &separator[..]) {
+                record.key = Some(&line[..at]).filter(|key| !(self.tombstone && key.is_empty()));
                 record.value = Some(&line[at + separator.len()..]);
             } else if self.key.is_none() {
+                let separator = separator.escape_ascii();
                 return Err(format!(
-                    "it has no {separator:?} after a key; --key gives such lines a key"
+                    "it has no \"{separator}\" after a key; --key gives such lines a key"
                 ));
             }
         }

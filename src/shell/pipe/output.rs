@@ -1,11 +1,15 @@
 //! Writes records to standard output.
 
+use super::client::StatementClient;
+use super::consumer::ConsumeError;
+use super::decode::Lines;
 use super::{ConsumeArgs, LineFormat, json};
 use crate::text::shown;
+use bytes::Bytes;
 use ql::Value;
 use record::RecordView;
 use std::fs::File;
-use std::io::{self, BufWriter, IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use terminal::escape;
 
@@ -24,33 +28,52 @@ pub(super) enum Field {
 
 pub(super) struct LineOutput {
     /// Not `io::Stdout`, which searches everything for line feeds.
-    out: BufWriter<File>,
+    file: File,
+    out: Lines,
     format: LineFormat,
     fields: Vec<Field>,
-    separator: String,
+    separator: Bytes,
+    null: String,
     is_terminal: bool,
 }
 
 impl LineOutput {
-    pub(super) fn open(flags: &ConsumeArgs) -> io::Result<Self> {
+    pub(super) fn open(flags: &ConsumeArgs, out: Lines) -> io::Result<Self> {
         let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         Ok(Self {
             is_terminal: file.is_terminal(),
-            out: BufWriter::with_capacity(256 << 10, file),
+            file,
+            out,
             format: flags.format,
             fields: flags.fields(),
-            separator: flags.separator.clone().unwrap_or_else(|| "\t".to_owned()),
+            separator: flags.separator.clone().unwrap_or_else(|| "\t".into()),
+            null: flags.null.clone(),
         })
     }
 
-    pub(super) fn write(&mut self, partition: u32, record: &RecordView<'_>) -> io::Result<()> {
+    /// Adds a record's line. It may stay in a buffer until [`Self::flush`].
+    pub(super) fn write(
+        &mut self,
+        client: &mut StatementClient,
+        partition: u32,
+        record: &RecordView<'_>,
+    ) -> Result<(), ConsumeError> {
+        self.out.begin_line();
+        self.write_line(partition, record)?;
+        if self.out.is_full() {
+            self.out.drain(client, &mut self.file)?;
+        }
+        Ok(())
+    }
+
+    fn write_line(&mut self, partition: u32, record: &RecordView<'_>) -> io::Result<()> {
         if self.format == LineFormat::Json {
             json::write(&mut self.out, partition, record)?;
             return self.out.write_all(b"\n");
         }
         for index in 0..self.fields.len() {
             if index > 0 {
-                self.out.write_all(self.separator.as_bytes())?;
+                self.out.write_all(&self.separator)?;
             }
             match self.fields[index] {
                 Field::Partition => write!(self.out, "{partition}")?,
@@ -60,6 +83,7 @@ impl LineOutput {
                 Field::Timestamp => self
                     .out
                     .write_all(shown(&Value::from_millis(record.timestamp)).as_bytes())?,
+                field if self.out.add_encoded(field, partition, record) => {}
                 Field::Key => self.write_data(record.key)?,
                 Field::Headers => self.write_headers(record)?,
                 Field::Value => self.write_data(record.value)?,
@@ -81,7 +105,7 @@ impl LineOutput {
     }
 
     fn write_data(&mut self, data: Option<&[u8]>) -> io::Result<()> {
-        let data = data.unwrap_or_default();
+        let data = data.unwrap_or(self.null.as_bytes());
         if self.is_terminal {
             return self.out.write_all(escape(&String::from_utf8_lossy(data)).as_bytes());
         }
@@ -89,18 +113,17 @@ impl LineOutput {
     }
 
     /// Writes the buffered lines. Fails if the pipe is closed, even if there are none.
-    pub(super) fn flush(&mut self) -> io::Result<()> {
+    pub(super) fn flush(&mut self, client: &mut StatementClient) -> Result<(), ConsumeError> {
         if self.is_closed() {
-            return Err(io::ErrorKind::BrokenPipe.into());
+            return Err(ConsumeError::Output(io::ErrorKind::BrokenPipe.into()));
         }
-        self.out.flush()
+        self.out.drain(client, &mut self.file)
     }
 
     /// Makes the flushed lines durable, if the output is a file.
     pub(super) fn sync(&self) -> io::Result<()> {
-        let file = self.out.get_ref();
-        if file.metadata()?.is_file() {
-            file.sync_data()?;
+        if self.file.metadata()?.is_file() {
+            self.file.sync_data()?;
         }
         Ok(())
     }
@@ -108,7 +131,7 @@ impl LineOutput {
     #[allow(unsafe_code)]
     fn is_closed(&self) -> bool {
         let mut polled = libc::pollfd {
-            fd: self.out.get_ref().as_raw_fd(),
+            fd: self.file.as_raw_fd(),
             events: 0,
             revents: 0,
         };

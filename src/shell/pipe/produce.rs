@@ -7,11 +7,11 @@ use super::producer::{ProduceRequest, Producer};
 use super::{LineFormat, report};
 use crate::remote::{AttemptError, Remote};
 use ql::ast::TopicName;
-use ql::{ErrorDetails, Reason, Value};
+use ql::{Reason, Value};
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-/// After this time, the topic may have more partitions, and a member of 0.2.0 may have been upgraded.
+/// After this time, the topic may have more partitions.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = r#"Examples:
@@ -21,7 +21,7 @@ const EXAMPLES: &str = r#"Examples:
   tessaridb consume old --from-beginning --until-end --format json |
     tessaridb produce new --format json
 
-A JSON line needs only "value". This one has all fields:
+A JSON line needs only "value", which may also be a JSON object. This one has all fields:
   {"key": null, "value": {"base64": "AP8="}, "headers": [{"key": "a", "value": "b"}],
    "timestamp": 0, "partition": 0}"#;
 
@@ -50,7 +50,6 @@ impl ProduceArgs {
         }
         let mut producer = LineProducer {
             flags: self,
-            producer: None,
             checked_at: Instant::now(),
             client: StatementClient::new(node, self.timeout_seconds),
             stored: 0,
@@ -80,9 +79,7 @@ fn lines(before: usize, count: usize) -> String {
 struct LineProducer<'f> {
     flags: &'f ProduceArgs,
     client: StatementClient,
-    /// `None` at a member of 0.2.0, which has no producers in TessariQL. An unknown outcome then ends the command.
-    producer: Option<Producer>,
-    /// When the node last told the topic's layout, or that it has no producers.
+    /// When the node last told the topic's layout.
     checked_at: Instant,
     /// The number of acknowledged lines.
     stored: usize,
@@ -97,14 +94,14 @@ impl LineProducer<'_> {
             .client
             .topic(&self.flags.topic)
             .map_err(|failure| failure.to_string())?;
-        self.start_producer(&topic).map_err(|failure| failure.to_string())?;
+        let mut producer = self.new_producer(&topic).map_err(|failure| failure.to_string())?;
         if io::stdin().is_terminal() {
             report("type one record on each line; Ctrl-D ends the input");
         }
         let input = LineInput::start(self.flags.line.clone());
         loop {
             let chunk = input.take(self.client.window, &self.client.stop).ok_or("interrupted")?;
-            self.store(&topic, &chunk.batches)?;
+            self.store(&topic, &mut producer, &chunk.batches)?;
             if let Some(end) = chunk.end {
                 return end.map_err(|why| format!("line {}: {why}", self.stored + 1));
             }
@@ -112,50 +109,27 @@ impl LineProducer<'_> {
     }
 
     /// Gets a new producer id, with the topic's current layout. No earlier request may have an unknown outcome.
-    fn start_producer(&mut self, topic: &TopicName) -> Result<(), AttemptError> {
+    fn new_producer(&mut self, topic: &TopicName) -> Result<Producer, AttemptError> {
         let statement = format!("PRODUCE INTO {topic} NEW PRODUCER");
-        match self.client.run(&statement, &[], Repeat::Idempotent) {
-            Ok(response) => self.producer = Some(response.value()?),
-            Err(failure) if failure.reason() == Reason::Syntax => {
-                self.producer = None;
-                self.send(topic, &ProduceRequest::default())?;
-            }
-            Err(failure) => return Err(failure),
-        }
+        let producer = self.client.run(&statement, &[], Repeat::Idempotent)?.value()?;
         self.checked_at = Instant::now();
-        Ok(())
-    }
-
-    /// After a refusal, adapts to a change of the topic or to an older member. Returns false if there was none.
-    fn adapt(&mut self, topic: &TopicName, refusal: &ErrorDetails) -> Result<bool, AttemptError> {
-        let Some(before) = self.producer.take().map(|producer| producer.topic) else {
-            return Ok(false);
-        };
-        if refusal.reason != Reason::Syntax {
-            self.start_producer(topic)?;
-        }
-        Ok(self.producer.as_ref().is_none_or(|producer| producer.topic != before))
+        Ok(producer)
     }
 
     /// Stores the lines of `input`, up to the first one that the node refuses.
-    fn store(&mut self, topic: &TopicName, input: &[LineBatch]) -> Result<(), String> {
+    fn store(&mut self, topic: &TopicName, producer: &mut Producer, input: &[LineBatch]) -> Result<(), String> {
         let first = self.stored + 1;
         let mut lines = 0..input.iter().map(|batch| batch.count).sum();
         let mut result = Ok(());
         while !lines.is_empty() {
-            let is_due = self.checked_at.elapsed() > CHECK_INTERVAL;
-            let request = match &self.producer {
-                None if is_due => {
-                    self.start_producer(topic).map_err(|failure| failure.to_string())?;
-                    continue;
-                }
-                None => ProduceRequest::plain(input, lines.clone()),
+            let request = if self.checked_at.elapsed() > CHECK_INTERVAL {
                 // An empty request gets the current layout.
-                Some(_) if is_due => ProduceRequest::default(),
-                Some(producer) => producer.request(input, lines.clone()),
+                ProduceRequest::default()
+            } else {
+                producer.request(input, lines.clone())
             };
-            let count = request.lines.len();
-            let refusal = match self.send(topic, &request) {
+            let count = request.count;
+            let refusal = match self.send(topic, producer, &request) {
                 Ok(()) => {
                     self.stored += count;
                     lines.start += count;
@@ -169,7 +143,10 @@ impl LineProducer<'_> {
                 Err(AttemptError::Refused(refusal)) => refusal,
                 Err(failure) => return Err(failure.to_string()),
             };
-            if self.adapt(topic, &refusal).map_err(|failure| failure.to_string())? {
+            // A change of the topic may be the cause.
+            let before = producer.topic;
+            *producer = self.new_producer(topic).map_err(|failure| failure.to_string())?;
+            if producer.topic != before {
                 continue;
             }
             let index = refusal.record.and_then(|number| number.checked_sub(1));
@@ -187,14 +164,15 @@ impl LineProducer<'_> {
         result
     }
 
-    fn send(&mut self, topic: &TopicName, request: &ProduceRequest) -> Result<(), AttemptError> {
+    fn send(
+        &mut self,
+        topic: &TopicName,
+        producer: &mut Producer,
+        request: &ProduceRequest,
+    ) -> Result<(), AttemptError> {
         let (partitions, parts): (Vec<_>, Vec<_>) = request.batches.iter().cloned().unzip();
-        let row = |(number, partition)| format!("[{}, $part{number}]", Value::from(partition));
+        let row = |(number, partition)| format!("[{partition}, $part{number}]");
         let rows = Vec::from_iter(partitions.into_iter().enumerate().map(row)).join(", ");
-        let Some(producer) = &mut self.producer else {
-            let statement = format!("PRODUCE INTO {topic} BATCHES [{rows}]");
-            return self.client.run(&statement, &parts, Repeat::IfNotDone).map(drop);
-        };
         let statement = format!(
             "PRODUCE INTO {topic} ID {} BATCHES [{rows}]",
             Value::Uuid(producer.topic.id)

@@ -48,23 +48,14 @@ fn random_epoch() -> i16 {
 /// The batches of one statement. They hold consecutive lines.
 #[derive(Default)]
 pub(super) struct ProduceRequest {
-    /// Each batch with its partition. With `None`, the node chooses.
-    pub(super) batches: Vec<(Option<u32>, Bytes)>,
+    /// Each batch with its partition.
+    pub(super) batches: Vec<(u32, Bytes)>,
+    /// The number of lines, including those that are skipped.
+    pub(super) count: usize,
     /// The line of each record, in the order of the batches.
     pub(super) lines: Vec<usize>,
     /// The sequence number that follows the request in each of its partitions.
     sequences: BTreeMap<u32, i32>,
-}
-
-impl ProduceRequest {
-    /// A request without a producer, which must not be repeated. It has the `lines` of `input`, counted from 0.
-    pub(super) fn plain(input: &[LineBatch], lines: Range<usize>) -> Self {
-        Self {
-            batches: LineBatch::select(input, lines.clone()),
-            lines: lines.collect(),
-            ..Self::default()
-        }
-    }
 }
 
 /// A batch that is being filled, with the line of each record.
@@ -73,14 +64,18 @@ type OpenBatch = (CopiedBatch, Vec<usize>);
 impl Producer {
     /// A request with as many of the first `lines` of `input` as fit. That is at least one.
     pub(super) fn request(&self, input: &[LineBatch], lines: Range<usize>) -> ProduceRequest {
-        let mut request = ProduceRequest::default();
-        for (partition, batches) in self.partitioned(input, lines) {
+        let (all, end) = self.partitioned(input, lines.clone());
+        let mut request = ProduceRequest {
+            count: end - lines.start,
+            ..ProduceRequest::default()
+        };
+        for (partition, batches) in all {
             let mut sequence = self.sequences.get(&partition).copied().unwrap_or(0);
             for (mut batch, lines) in batches {
                 batch.set_producer(self.id, self.epoch, sequence);
                 // Sequence numbers wrap from `i32::MAX` to 0.
                 sequence = sequence.wrapping_add(lines.len() as i32) & i32::MAX;
-                request.batches.push((Some(partition), batch.build()));
+                request.batches.push((partition, batch.build()));
                 request.lines.extend(lines);
             }
             request.sequences.insert(partition, sequence);
@@ -94,14 +89,15 @@ impl Producer {
         self.requests += u64::from(!request.lines.is_empty());
     }
 
-    fn partitioned(&self, input: &[LineBatch], lines: Range<usize>) -> BTreeMap<u32, Vec<OpenBatch>> {
+    /// The batches of each partition, and the first line that does not fit.
+    fn partitioned(&self, input: &[LineBatch], lines: Range<usize>) -> (BTreeMap<u32, Vec<OpenBatch>>, usize) {
         let partitions = self.topic.partitions.max(1);
         let max_bytes = self.topic.max_bytes.min(Produce::MAX_SHARED_BATCH_BYTES);
         // The records without a key stay together, and each request has them in the next partition.
         let keyless = ((self.id.unsigned_abs() + self.requests) % u64::from(partitions)) as u32;
         let mut all = BTreeMap::<u32, Vec<OpenBatch>>::new();
         let mut count = 0;
-        LineBatch::visit(input, lines, |line, partition, mut record: CopiedRecord<'_>| {
+        let end = LineBatch::visit(input, lines, |line, partition, mut record: CopiedRecord<'_>| {
             let by_key = || record.key.map(|key| partition_of(key, partitions));
             let partition = partition.or_else(by_key).unwrap_or(keyless);
             if let Some((batch, lines)) = all.get_mut(&partition).and_then(|batches| batches.last_mut()) {
@@ -121,6 +117,6 @@ impl Producer {
             count += 1;
             ControlFlow::Continue(())
         });
-        all
+        (all, end)
     }
 }

@@ -49,12 +49,18 @@ impl Remote {
         is_silent
     }
 
-    /// Sends a script of one statement, once. The request and the response are [`parts`]. A connection that has been
-    /// idle for `max_idle` is not used again.
-    pub(crate) fn attempt(&self, body: &[u8], max_idle: Duration, timeout: Duration) -> Result<Bytes, AttemptError> {
+    /// Sends a request once. A script must have one statement, and it and its response are [`parts`]. A connection that
+    /// has been idle for `max_idle` is not used again.
+    pub(crate) fn attempt(
+        &self,
+        path: &str,
+        body: &[u8],
+        max_idle: Duration,
+        timeout: Duration,
+    ) -> Result<Bytes, AttemptError> {
         self.choose()
             .map_err(|error| AttemptError::NotDone(error.to_string().into()))?;
-        let request = self.post("script", parts::MEDIA_TYPE, parts::MEDIA_TYPE).config();
+        let request = self.post(path, parts::MEDIA_TYPE, parts::MEDIA_TYPE).config();
         let request = request
             .max_idle_age(max_idle)
             .max_redirects(0)

@@ -83,11 +83,6 @@ fn client(client: &Value) -> Row {
         Value::Bool(true) => "(others)".into(),
         _ => client.field("client_id").clone(),
     };
-    let members = match client.field("members") {
-        // A member of 0.2.0 lists a client once for each member.
-        Value::None => client.field("member"),
-        members => members,
-    };
     let cells = [
         ("client id", id),
         ("user", client.field("user").clone()),
@@ -96,7 +91,7 @@ fn client(client: &Value) -> Row {
         ("in/s", bytes(client, "received_per_second").into()),
         ("out/s", bytes(client, "sent_per_second").into()),
         ("req/s", client.field("requests_per_second").clone()),
-        ("members", members.clone()),
+        ("members", client.field("members").clone()),
     ];
     cells.map(|(name, value)| (name.to_owned(), value)).into()
 }

@@ -123,6 +123,46 @@ fn a_node_decodes_all_three_formats_for_the_readers_of_a_topic() {
 }
 
 #[test]
+fn consume_decodes_all_three_formats_on_request_and_commits_only_what_it_has_decoded() {
+    let runtime = Runtime::new().expect("a runtime");
+    let (node, registry) = node(&runtime);
+    registry.register(
+        "payments-value",
+        "PROTOBUF",
+        "syntax = \"proto3\"; message M { int32 n = 1; }",
+        &[],
+    );
+    registry.register("payments-key", "JSON", "{}", &[]);
+    let avro = ["{ key: 'k', value: 0x0000000001e807 }"; 1200].join(", ");
+    node.script(&format!(
+        "PRODUCE INTO shop.orders.payments [{avro}, {{ key: 'text', value: 'plain' }},
+           {{ key: '[1,\\n2]', value: 0x0000000002000807,
+              headers: [{{ key: '__key_schema_id', value: 0x0000000003 }}] }},
+           {{ key: 0x0000000000000009, value: 0x0000000001e807 }}]"
+    ));
+    let consume = |flags: &str| {
+        let line = format!("consume shop.orders.payments -e --at localhost:{} {flags}", node.http);
+        harness::process::run(&Vec::from_iter(line.split(' ')), ".".as_ref())
+    };
+    let (status, output, errors) = consume("--decode -K | -g g");
+    assert_eq!(
+        output,
+        "k|{\"cents\":500}\n".repeat(1200) + "text|plain\n[1, 2]|{\"n\":7}\n"
+    );
+    assert!(
+        status == Some(1) && errors.contains("the key at offset 1202"),
+        "{errors}"
+    );
+    let (status, output, errors) = consume("--decode=value --format json -g g");
+    assert_eq!(status, Some(0), "{errors}");
+    let last: Value = serde_json::from_str(output.lines().last().expect("a line")).expect("JSON");
+    assert_eq!(
+        (&last["offset"], &last["value"]),
+        (&json!(1202), &json!({"cents": 500}))
+    );
+}
+
+#[test]
 fn a_team_gets_only_the_schemas_of_its_own_topics() {
     let runtime = Runtime::new().expect("a runtime");
     let (node, registry) = node(&runtime);

@@ -2,6 +2,7 @@
 
 mod consume;
 mod faults;
+mod files;
 mod flags;
 mod round_trip;
 mod stream;
@@ -64,7 +65,7 @@ fn stored(node: &Process, topic: &str) -> String {
 fn lines_keep_their_bytes_and_order_in_batches_that_the_topic_accepts() {
     let node = node();
     node.script("DEFINE TOPIC `a.b.c` MAX BYTES 2000");
-    let input = (0..20_000).map(|n| n.to_string() + "\n").collect::<String>() + "\n\r\n\0last";
+    let input = (0..20_000).map(|n| n.to_string() + "\n").collect::<String>() + "\n\r.\n\0last";
     succeed(node.http, "produce a.b.c", &input);
     assert!(stored(&node, "a.b.c") == input + "\n");
     fail(node.http, "produce missing", "", "does not exist");

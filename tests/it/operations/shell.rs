@@ -1,6 +1,7 @@
 //! The shell as someone at a terminal sees it, and `tessaridb status`.
 
 mod escaping;
+mod exports;
 mod paging;
 mod terminal;
 
@@ -170,6 +171,34 @@ fn follow_ends_if_its_topic_is_replaced_between_two_reads() {
     let error = String::from_utf8_lossy(&ended.stderr);
     assert!(error.contains("dropped and created again"), "{error}");
     assert_eq!(ended.status.code(), Some(1));
+}
+
+#[test]
+fn follow_prints_the_same_values_as_a_read() {
+    let node = node();
+    let create = |n: u32| {
+        node.script(&format!(
+            "CREATE shop.orders.payments = {{ headers: [], key: 'cafe', timestamp: {n}h, value: dec 1.50 }}"
+        ))
+    };
+    for (n, clause) in [
+        (1, "LAST 1"),
+        (3, "FOR CONSUMER 'r' LAST 1"),
+        (5, "AFTER 5 WHERE value CONTAINS 'cafe'"),
+    ] {
+        let stored = create(n);
+        let mut command = Command::new(paths::broker());
+        let script = format!("READ FROM shop.orders.payments {clause} FOLLOW");
+        command.args(["--at", &address(node.http), "-e", &script]);
+        let mut shell = command.stdout(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(shell.stdout.take().unwrap()).lines();
+        let first = lines.next();
+        let arrived = create(n + 1);
+        let printed = [first, lines.next()];
+        shell.kill().unwrap();
+        shell.wait().unwrap();
+        assert_eq!(printed.map(|line| line.unwrap().unwrap() + "\n"), [stored, arrived]);
+    }
 }
 
 #[test]

@@ -10,11 +10,7 @@ const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 /// Parses a `.properties` file. Values are trimmed, as Kafka's clients trim them.
 pub(super) fn properties(text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut found = BTreeMap::new();
-    let mut lines = text
-        .trim_start_matches('\u{feff}')
-        .lines()
-        .map(|line| line.trim_start_matches(BLANKS))
-        .zip(1..);
+    let mut lines = text.lines().map(|line| line.trim_start_matches(BLANKS)).zip(1..);
     while let Some((first, number)) = lines.next() {
         if first.is_empty() || first.starts_with(['#', '!']) {
             continue;

@@ -247,6 +247,7 @@ impl<'r> QueueRead<'r> {
                 record
                     .fields
                     .insert("deliveries".to_owned(), found.span.deliveries.into());
+                record.is_kafka = !found.header.is_documents();
                 records.push(record);
                 ControlFlow::Continue(())
             });

@@ -36,7 +36,7 @@ fn times_partitions_and_counts_select_records() {
     let time = created.lines().last().unwrap().split('\'').nth(1).unwrap();
     for (flags, expected) in [
         ("one --from-beginning --until-end", "{\"n\":1}\n"),
-        ("three --until-end", ""),
+        ("three --until-end", "a\nb\nc\n"),
         ("three --from-beginning -p 1 -n 1", "a\n"),
         (&format!("three --since {time} --until-end"), "c\n"),
         (&format!("three --until {time}"), "a\nb\n"),

@@ -6,6 +6,7 @@ use harness::cluster::Cluster;
 use harness::wire::Wire;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 #[derive(Clone, Copy)]
 enum Fault {
@@ -13,8 +14,8 @@ enum Fault {
     Error(&'static str),
     LostResponse,
     AboveQuota,
-    /// A member of 0.2.0 gets the request, and does not know its statement.
-    PreviousRelease,
+    /// Nothing fails, and the size of the request is added to this sum.
+    Measured(&'static AtomicUsize),
 }
 
 /// Starts a proxy, and returns its port. The first `count` requests that contain `marker` suffer the fault.
@@ -27,13 +28,15 @@ fn proxy(target: u16, marker: &'static str, fault: Fault, mut count: usize) -> u
             let is_hit = count > 0 && String::from_utf8_lossy(&request).contains(marker);
             count -= usize::from(is_hit);
             let error = match fault {
-                Fault::Error(code) => Some(("planted", code)),
-                Fault::PreviousRelease => Some(("expected a value, found `NEW` (at 17..20)", "invalid")),
-                Fault::AboveQuota => Some(("the client is too far above its quota", "unavailable")),
-                Fault::LostResponse => None,
+                Fault::Error(code) => Some((code, "other")),
+                Fault::AboveQuota => Some(("unavailable", "above_quota")),
+                Fault::LostResponse | Fault::Measured(_) => None,
             };
-            if is_hit && let Some((error, code)) = error {
-                let body = format!(r#"{{"error":"{error}","code":"{code}"}}"#);
+            if is_hit && let Fault::Measured(sum) = fault {
+                sum.fetch_add(request.len(), Ordering::Relaxed);
+            }
+            if is_hit && let Some((code, reason)) = error {
+                let body = format!(r#"{{"error":"planted","message":"planted","code":"{code}","reason":"{reason}"}}"#);
                 write!(client, "HTTP/1.1 409 Conflict\r\nconnection: close\r\n\r\n{body}").unwrap();
                 continue;
             }
@@ -41,7 +44,7 @@ fn proxy(target: u16, marker: &'static str, fault: Fault, mut count: usize) -> u
             node.write_all(&request).unwrap();
             let mut response = Vec::new();
             node.read_to_end(&mut response).unwrap();
-            if !is_hit {
+            if !(is_hit && matches!(fault, Fault::LostResponse)) {
                 client.write_all(&response).unwrap();
             }
         }
@@ -83,24 +86,9 @@ fn produce_stores_each_line_once_although_responses_are_lost() {
 #[test]
 fn a_refusal_after_a_lost_response_leaves_the_outcome_unknown() {
     let node = node();
-    for fault in [Fault::Error("forbidden"), Fault::PreviousRelease] {
-        let refusing = proxy(node.http, "$part0", fault, usize::MAX);
-        let port = proxy(refusing, "$part0", Fault::LostResponse, 1);
-        fail(port, "produce one --timeout-seconds 1", "a\n", "unknown: line 1");
-    }
-}
-
-#[test]
-fn an_older_member_does_not_end_the_retries_of_a_lost_request() {
-    let node = node();
-    let lossy = proxy(node.http, "$part0", Fault::LostResponse, 1);
-    let older = proxy(node.http, "$part0", Fault::PreviousRelease, usize::MAX);
-    succeed(
-        format!("{lossy},localhost:{older},localhost:{}", node.http),
-        "produce one",
-        "a\n",
-    );
-    assert_eq!(stored(&node, "one"), "a\n");
+    let refusing = proxy(node.http, "$part0", Fault::Error("forbidden"), usize::MAX);
+    let port = proxy(refusing, "$part0", Fault::LostResponse, 1);
+    fail(port, "produce one --timeout-seconds 1", "a\n", "unknown: line 1");
 }
 
 #[test]
@@ -140,27 +128,20 @@ fn no_other_statement_is_repeated_after_a_lost_response() {
 }
 
 #[test]
-fn at_the_previous_release_produce_repeats_only_what_was_certainly_not_done() {
+fn the_requests_of_consume_grow_no_faster_than_the_partitions() {
+    static BYTES: AtomicUsize = AtomicUsize::new(0);
+    const PARTITIONS: usize = 1000;
     let node = node();
-    let old = proxy(node.http, "NEW PRODUCER", Fault::PreviousRelease, usize::MAX);
-    let port = |fault, count| proxy(old, "$part0", fault, count);
-    succeed(port(Fault::Error("retry"), 2), "produce one", "a\n");
-    fail(
-        port(Fault::LostResponse, 1),
-        "produce one",
-        "b\nc\n",
-        "unknown: lines 1 to 2",
-    );
-    for code in ["unknown", "internal"] {
-        fail(port(Fault::Error(code), 1), "produce one", "d\n", "unknown: line 1");
-    }
-    fail(
-        port(Fault::Error("retry"), usize::MAX),
-        "produce one --timeout-seconds 1",
-        "e\n",
-        "not stored: from line 1 on",
-    );
-    assert_eq!(stored(&node, "one"), "a\nb\nc\n");
+    node.script(&format!("DEFINE TOPIC wide PARTITIONS {PARTITIONS}"));
+    let lines = (0..PARTITIONS).map(|n| format!("{{\"partition\":{n},\"value\":\"\"}}\n"));
+    succeed(node.http, "produce wide --format json", &String::from_iter(lines));
+    let port = proxy(node.http, "READ BATCHES", Fault::Measured(&BYTES), usize::MAX);
+    assert_eq!(succeed(port, "consume wide --from-beginning -e", "").len(), PARTITIONS);
+    assert!(BYTES.load(Ordering::Relaxed) < 30 * PARTITIONS, "{BYTES:?}");
+
+    // The first partitions are idle, and must not hide the last one.
+    node.script("TRIM TOPIC wide TO LATEST; PRODUCE INTO wide { partition: 999, value: 'last' }");
+    assert_eq!(succeed(node.http, "consume wide --from-beginning -n 1", ""), "last\n");
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn flags_give_a_line_its_key_and_headers() {
     assert!(errors.contains("stored: line 1;"), "{errors}");
     assert_eq!(
         stored(&node, "one --print offset,key,headers,value -K |"),
-        "0|c-17|source=web,url=http://a|120.00\n1|c-18||8:50\n2|c-19||\n3|c-20||1\n4|other||2\n5|c-21||3\n"
+        "0|c-17|source=web,url=http://a|120.00\n1|c-18||8:50\n2|c-19||null\n3|c-20||1\n4|other||2\n5|c-21||3\n"
     );
     let tombstone = succeed(node.http, "consume one -o 2 -c 1 --format json", "");
     assert!(tombstone.contains(r#""key":"c-19","value":null"#), "{tombstone}");
@@ -74,7 +74,10 @@ fn the_last_records_are_counted_over_all_partitions_and_gaps() {
     assert_eq!(succeed(node.http, "consume three --last 10", ""), "");
     succeed(node.http, "produce three -p 0", "a\nb\nc\n");
     succeed(node.http, "produce three -p 1 -k k", "d\ne\n");
-    assert_eq!(succeed(node.http, "consume three --last 3 -K :", ""), ":c\nk:d\nk:e\n");
+    assert_eq!(
+        succeed(node.http, "consume three --last 3 -K :", ""),
+        "null:c\nk:d\nk:e\n"
+    );
     assert_eq!(succeed(node.http, "consume three --last 2 -p 0", ""), "b\nc\n");
     assert_eq!(succeed(node.http, "consume three --last 1 -p 1", ""), "e\n");
 

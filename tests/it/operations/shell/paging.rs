@@ -227,9 +227,8 @@ fn json_and_raw_show_keys_and_values_as_text() {
 fn the_default_limit_has_a_note_and_a_long_table_one_count() {
     let node = node_with(0);
     node.script(&format!("INSERT INTO {BIG} (a) VALUES {}", ["(1)"; 1001].join(",")));
-    let output = command(&node, &format!("READ FROM {BIG}")).output().unwrap();
-    assert_ends(&output, 0, "-- limited: ");
-    assert_eq!(read(&node, &format!("READ FROM {BIG} AFTER 901")).len(), 100);
+    Terminal::start(&["--at", &address(node.http), "-e", &format!("READ FROM {BIG}")]).see("-- limited: ");
+    assert_eq!(read(&node, &format!("READ FROM {BIG}")).len(), 1001);
     let script = format!("READ FROM {BIG} LIMIT 2000");
     Terminal::start(&["--at", &address(node.http), "-e", &script]).see("(1001 rows)");
 }
