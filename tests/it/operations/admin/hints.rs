@@ -44,7 +44,7 @@ fn the_suggested_statement_drops_only_the_queue() {
 fn the_suggested_name_continues_the_group_of_another_scope() {
     let node = node();
     let reader = |scope| Value::from(format!("kafka:{scope}{HOSTILE}"));
-    node.script(&format!("READ FROM t FOR CONSUMER {} LIMIT 1", reader("@main.main:")));
+    node.script(&format!("READ FROM t FOR CONSUMER {} LIMIT 1", reader("@main:")));
     let error = typed(&node, "consume t -n 1 -g \"$NAME\"");
     let flag = between(&error, "write ", " to continue");
     assert_eq!(typed(&node, &format!("consume t -n 1 {flag}")), "{\"n\":2}\n");
@@ -61,8 +61,11 @@ fn the_suggested_name_continues_the_group_of_another_scope() {
 #[test]
 fn the_suggested_names_of_two_topics_pass_through_a_shell() {
     let node = node();
-    node.script("DEFINE TOPIC `main.main.t`; CREATE `main.main.t` = { plain: true }");
-    let error = typed(&node, "consume main.main.t -e");
+    node.script(
+        "DEFINE TOPIC `a.b.t`; CREATE `a.b.t` = { plain: true };
+         DEFINE NAMESPACE a; USE NAMESPACE a; DEFINE DATABASE b; DEFINE TOPIC a.b.t; CREATE a.b.t = { n: 1 }",
+    );
+    let error = typed(&node, "consume a.b.t -e");
     for (name, first) in [
         (between(&error, "write ", " for the plain"), "{\"plain\":true}\n"),
         (between(&error, ", or ", "\n"), "{\"n\":1}\n"),

@@ -110,7 +110,7 @@ fn a_writer_that_guesses_the_producer_id_makes_no_line_vanish() {
     let next_id = new_producer_id(&mut wire) + 1;
     assert_eq!(produce_one(&mut wire, "one", idempotent_batch(next_id, 0, 0)), (0, 0));
     succeed(node.http, "produce one", "a\n");
-    assert_eq!(stored(&node, "one"), "\na\n");
+    assert_eq!(stored(&node, "one"), "null\na\n");
 }
 
 #[test]

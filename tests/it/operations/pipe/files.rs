@@ -20,8 +20,8 @@ fn produce_stores_the_same_records_however_the_file_was_saved() {
     let json = "{\"key\":\"é\",\"value\":\"1\"}\n\n{\"key\":\"é\",\"value\":null}\n";
     for (flags, text) in [("-K : -Z", "é:1\né:\n"), ("--format json", json)] {
         for form in saved_forms(text) {
-            let mut producer = command(node.http, &format!("produce one {flags}"));
-            let mut producer = producer.stdin(Stdio::piped()).spawn().unwrap();
+            let mut command = command(node.http, &format!("produce one {flags}"));
+            let mut producer = command.stdin(Stdio::piped()).spawn().unwrap();
             producer.stdin.take().unwrap().write_all(&form).unwrap();
             assert!(producer.wait().unwrap().success(), "{flags}");
         }
