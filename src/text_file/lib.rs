@@ -18,7 +18,7 @@ pub fn read_from(input: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
     decoded(input).read_to_end(&mut bytes)?;
     match std::str::from_utf8(&bytes) {
-        Ok(text) => Ok(text.replace("\r\n", "\n")),
+        Ok(text) => Ok(text.replace("\r\n", "\n").replace('\r', "\n")),
         Err(error) => {
             let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
             let why = format!("line {line} is not UTF-8; save the file as UTF-8");
@@ -45,7 +45,7 @@ mod tests {
         let saved = "\u{feff}é\r\nb\r\n";
         let little_endian = Vec::from_iter(saved.encode_utf16().flat_map(u16::to_le_bytes));
         let big_endian = Vec::from_iter(saved.encode_utf16().flat_map(u16::to_be_bytes));
-        for bytes in ["é\nb\n".as_bytes(), saved.as_bytes(), &little_endian, &big_endian] {
+        for bytes in ["é\nb\r".as_bytes(), saved.as_bytes(), &little_endian, &big_endian] {
             assert_eq!(read_from(bytes).unwrap(), "é\nb\n");
         }
         let error = read_from(&b"a\ncaf\xe9"[..]).unwrap_err();
