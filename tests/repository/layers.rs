@@ -65,6 +65,7 @@ const FILES: &[(&str, &str)] = &[
     ("node", "the peers' certificates, and the process's memory"),
     ("registry", "the secrets and certificates of a Schema Registry"),
     ("shell", "scripts, and what was typed"),
+    ("text_file", "the files that users give to a command"),
     ("tls", "certificates"),
     ("version", "the commit of the sources, during the build"),
 ];
