@@ -66,6 +66,7 @@ use super::error::{Code, Error, ErrorKind, ScriptError};
 use super::parser::{MAX_WAIT, Parameters};
 use crate::parser::{MAX_UNRESERVED_MEMORY, parse_measured, value_memory};
 use crate::value::Value;
+use crate::{Exports, ReadScope};
 use auth::AuditEntry;
 use auth::topic_names::TopicNames;
 use auth::{Action, Auth, Caller, Subject, permissions_of};
@@ -176,6 +177,8 @@ impl Scripts for Engine {
                 waits_until: Instant::now() + MAX_WAIT,
                 write_delay: Duration::ZERO,
                 may_open_store: false,
+                exports: Exports::default(),
+                skipped_reads: 0,
             };
             run.admit(&statements).boxed().await?;
             let mut outcomes = Vec::with_capacity(statements.len());
@@ -236,7 +239,6 @@ pub struct Engine {
     members: MemberDirectory,
     history: TrafficHistory,
     backup: Option<Arc<Backup>>,
-    checks_header_names: bool,
     response_bytes: usize,
     /// Limits the total number of partitions in which `READ .. WAIT` statements are waiting for messages.
     waits: SharedLimit,
@@ -294,7 +296,6 @@ impl Engine {
             auth,
             settings,
             backup: None,
-            checks_header_names: true,
             response_bytes: RESPONSE_BYTES,
             waits: SharedLimit::new(MAX_WAITING_PARTITIONS),
             waiting_reads: SharedLimit::new(MAX_WAITING_PARTITIONS),
@@ -313,12 +314,6 @@ impl Engine {
     /// Limits how many READs may wait for messages at the same time. Each waiting READ occupies a connection.
     pub fn with_max_waiting_reads(mut self, most: usize) -> Self {
         self.waiting_reads = SharedLimit::new(most);
-        self
-    }
-
-    /// Sets whether PRODUCE refuses header names that are not UTF-8. By default, it does.
-    pub fn with_header_name_check(mut self, checks_header_names: bool) -> Self {
-        self.checks_header_names = checks_header_names;
         self
     }
 
@@ -368,6 +363,9 @@ struct ScriptRun<'e> {
     write_delay: Duration,
     /// Whether the last `DROP USER` had the clause `OPEN STORE`.
     may_open_store: bool,
+    exports: Exports,
+    /// The number of READs that have no result yet, or have not run because of a quota or a disconnect.
+    skipped_reads: usize,
 }
 
 impl<'e> ScriptRun<'e> {
@@ -411,7 +409,8 @@ impl<'e> ScriptRun<'e> {
                 return barrier::confirm_refusal(&engine.broker, topic, appended).await;
             }
             Statement::Read(read) => {
-                permissions.topic(&read.topic, Action::Read)?;
+                let topic = permissions.topic(&read.topic, Action::Read)?.uuid;
+                let scope = ReadScope::from(&read);
                 // Fail before reading if the response is already full. A read advances the reader's committed offsets,
                 // so failing after it would make the reader miss those messages.
                 if self.budget.left == 0 {
@@ -423,6 +422,8 @@ impl<'e> ScriptRun<'e> {
                     // response's size limit, because it can be large: a topic may have many partitions, and a script
                     // many reads.
                     self.budget.left = self.budget.left.saturating_sub(size_of_val(&next[..]));
+                    self.exports.add(topic, scope, next);
+                    self.skipped_reads -= 1;
                 }
                 return Ok(outcome);
             }
@@ -435,7 +436,11 @@ impl<'e> ScriptRun<'e> {
                 return Ok(Outcome::Value(copied.boxed().await?));
             }
             Statement::Trim(trim) => {
-                let trimmed = trim::trim(&engine.broker, &trim, &permissions);
+                if self.skipped_reads > 0 && trim.stops_at_export() {
+                    let why = "an earlier READ of this script has not run, so nothing was trimmed";
+                    return Err(ErrorKind::Unavailable(why.to_owned()));
+                }
+                let trimmed = trim::trim(&engine.broker, &trim, &self.exports, &permissions);
                 return Ok(Outcome::Value(trimmed.boxed().await?));
             }
             Statement::DropGroup(group) => drop_group::drop_group(engine, &group, &permissions).boxed().await?,

@@ -70,7 +70,6 @@ pub(super) async fn produce(
         writer: engine.writer.clone(),
         topic: topic.clone(),
         memory: memory.clone(),
-        checks_header_names: engine.checks_header_names,
         now_ms,
         keyless_partition: None,
         batches: BTreeMap::new(),
@@ -129,13 +128,14 @@ async fn produce_one(
     let value = record.map(|record| record_value(&record, &batches[0].header));
     let appended = engine.writer.store(&batches).await?.remove(0);
     let partition = (topic.partitions.len() > 1).then_some(batches[0].partition.index);
-    let record = ResultRecord::message(
+    let mut record = ResultRecord::message(
         &topic,
         partition,
         appended.base_offset,
         appended.append_ms,
         value.into(),
     );
+    record.is_kafka = true;
     Ok(Outcome::messages(vec![record]))
 }
 
@@ -164,7 +164,6 @@ struct ProduceBatcher {
     writer: Arc<MessageWriter>,
     topic: Arc<Topic>,
     memory: Arc<ResponseReservation>,
-    checks_header_names: bool,
     now_ms: i64,
     /// The partition of all records that have neither a key nor a partition, so that they keep their order.
     keyless_partition: Option<u32>,
@@ -252,7 +251,6 @@ impl ProduceBatcher {
     fn validate(&mut self, batch: &[u8]) -> Result<Validated, ErrorKind> {
         let limits = BatchLimits {
             max_batch_bytes: usize::MAX,
-            utf8_header_keys: self.checks_header_names,
             ..BatchLimits::default()
         };
         match record::validate(batch, &limits) {

@@ -2,6 +2,7 @@
 
 mod consume;
 mod faults;
+mod files;
 mod flags;
 mod round_trip;
 mod stream;
@@ -64,7 +65,7 @@ fn stored(node: &Process, topic: &str) -> String {
 fn lines_keep_their_bytes_and_order_in_batches_that_the_topic_accepts() {
     let node = node();
     node.script("DEFINE TOPIC `a.b.c` MAX BYTES 2000");
-    let input = (0..20_000).map(|n| n.to_string() + "\n").collect::<String>() + "\n\r\n\0last";
+    let input = (0..20_000).map(|n| n.to_string() + "\n").collect::<String>() + "\n\r.\n\0last";
     succeed(node.http, "produce a.b.c", &input);
     assert!(stored(&node, "a.b.c") == input + "\n");
     fail(node.http, "produce missing", "", "does not exist");
@@ -98,15 +99,6 @@ fn exactly_the_lines_before_a_bad_one_are_stored() {
         );
     }
     assert_eq!(stored(&node, "keyed"), "a\nb\n".repeat(cases.len()));
-}
-
-#[test]
-fn any_header_name_survives_on_a_node_that_accepts_it() {
-    let node = Process::start(&["--kafka-plain-names", "--kafka-validate", "header"]);
-    node.script("DEFINE TOPIC t");
-    let line = r#"{"partition":0,"offset":0,"timestamp":0,"key":"","value":null,"headers":[{"key":{"base64":"/w=="},"value":""}]}"#;
-    succeed(node.http, "produce t --format json", line);
-    assert_eq!(stored(&node, "t --format json").trim_end(), line);
 }
 
 #[test]
