@@ -261,7 +261,7 @@ fn not_literal(name: &str, value: &Secret) -> Result<(), ConfigError> {
 }
 
 fn read_file(path: &Path) -> Result<String, ConfigError> {
-    std::fs::read_to_string(path).map_err(|e| invalid(format!("cannot read {}: {e}", path.display())))
+    text_file::read(path).map_err(|e| invalid(format!("cannot read {}: {e}", path.display())))
 }
 
 /// Parses a configuration file. Unlike `toml`'s own errors, an error does not quote the offending line, which may hold

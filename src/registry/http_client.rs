@@ -69,8 +69,8 @@ fn finish(
         .pool_max_idle_per_host(connections)
         .tcp_nodelay(true);
     if let Some(path) = ca {
-        let pem = std::fs::read(path).map_err(|e| invalid(&format!("cannot read {}: {e}", path.display())))?;
-        let ca_certificates = Certificate::from_pem_bundle(&pem).map_err(|e| invalid(&e))?;
+        let pem = text_file::read(path).map_err(|e| invalid(&format!("cannot read {}: {e}", path.display())))?;
+        let ca_certificates = Certificate::from_pem_bundle(pem.as_bytes()).map_err(|e| invalid(&e))?;
         if ca_certificates.is_empty() {
             return Err(invalid(&format!("{} holds no certificate in PEM form", path.display())));
         }

@@ -26,7 +26,7 @@ impl Secret {
             Self::Literal(text) => Ok(text.clone()),
             Self::Env { env } => std::env::var(env)
                 .map_err(|_| ConfigError(format!("the variable {env} is not set: it should hold a secret"))),
-            Self::File { file } => std::fs::read_to_string(file)
+            Self::File { file } => text_file::read(file)
                 .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
                 .map_err(|e| ConfigError(format!("cannot read the secret in {}: {e}", file.display()))),
         }

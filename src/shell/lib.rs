@@ -124,11 +124,11 @@ impl Shell {
         let mut run_script = |script: String| self.once(&script, &mut io::stdout(), &mut io::stderr());
         let outcome = match (script, file) {
             (Some(script), _) => Ok(run_script(script)),
-            (None, Some(path)) if path.as_os_str() != "-" => std::fs::read_to_string(path)
+            (None, Some(path)) if path.as_os_str() != "-" => text_file::read(path)
                 .map(run_script)
                 .map_err(|error| format!("{}: {error}", path.display())),
             (None, None) if io::stdin().is_terminal() => interactive::run(&mut self),
-            _ => io::read_to_string(io::stdin())
+            _ => text_file::read_from(io::stdin())
                 .map(run_script)
                 .map_err(|error| format!("standard input: {error}")),
         };

@@ -221,7 +221,8 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, CertificateError> {
     let failed = |error| CertificateError::Read(path.to_owned(), error);
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(failed)?;
-    file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(failed)?;
+    let mut text = text_file::decoded(file).take(MAX_FILE_BYTES + 1);
+    text.read_to_end(&mut bytes).map_err(failed)?;
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(CertificateError::TooLarge(path.to_owned()));
     }

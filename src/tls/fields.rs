@@ -42,7 +42,8 @@ fn read_attribute(attribute: BERReader<'_, '_>) -> ASN1Result<String> {
 /// The host names and IP addresses of the first certificate in a PEM file, without wildcard names. IPv6 addresses are
 /// in brackets. Empty if the file is unreadable. Blocks on the disk.
 pub fn certified_hosts(path: &Path) -> Vec<String> {
-    let certificate = CertificateDer::from_pem_file(path).ok();
+    let pem = crate::certificates::read_file(path).unwrap_or_default();
+    let certificate = CertificateDer::from_pem_slice(&pem).ok();
     certificate.and_then(|der| hosts(&der)).unwrap_or_default()
 }
 
