@@ -1,6 +1,8 @@
 //! TessariQL identifiers: which names are plain words, and how to quote all other names.
 
-use std::fmt::{self, Display, Formatter, Write};
+use std::fmt::{self, Display, Formatter};
+
+pub use terminal::Quoted;
 
 /// Words that need backticks to be used as a name. Every other keyword may name a topic.
 const RESERVED: &str = "ALTER BEGIN CANCEL COMMIT CREATE DATABASE DATETIME DEC DEFINE DEL DELETE DROP EXISTS FALSE \
@@ -33,28 +35,6 @@ impl Display for Identifier<'_> {
         } else {
             write!(f, "`{}`", self.0)
         }
-    }
-}
-
-/// Formats a text as a string literal.
-#[derive(Clone, Copy, Debug)]
-pub struct Quoted<'a>(pub &'a str);
-
-impl Display for Quoted<'_> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.write_char('\'')?;
-        for c in self.0.chars() {
-            match c {
-                '\n' => f.write_str("\\n")?,
-                '\t' => f.write_str("\\t")?,
-                '\r' => f.write_str("\\r")?,
-                '\0' => f.write_str("\\0")?,
-                '\\' => f.write_str("\\\\")?,
-                '\'' => f.write_str("\\'")?,
-                c => f.write_char(c)?,
-            }
-        }
-        f.write_char('\'')
     }
 }
 

@@ -5,7 +5,6 @@ mod reach;
 mod schemas;
 
 pub use grants::Needs;
-pub(crate) use grants::quoted;
 
 use crate::config::{ConnectorConfig, KafkaProperties};
 use crate::dead_letter;

@@ -6,6 +6,10 @@
 //! The escapes are `\n`, `\r`, `\t` and `\uXXXX`. JSON and TessariQL both have them, so escaped text in either notation
 //! still parses to the same value.
 
+mod quote;
+
+pub use quote::{Quoted, shell_word};
+
 use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::io::{self, Write};

@@ -4,6 +4,7 @@ use crate::config::{ConnectorConfig, KafkaProperties};
 use crate::inspector::{ClusterInspector, Operation, ReportedAccess};
 use rdkafka::error::RDKafkaErrorCode;
 use std::collections::BTreeMap;
+use terminal::{Quoted, shell_word};
 
 /// The topics and groups that a connector must be allowed to use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -103,20 +104,20 @@ fn apache(servers: &str, user: &str, missing: &Needs) -> Vec<String> {
         format!(
             "kafka-acls --bootstrap-server {} --command-config admin.properties --add --allow-principal {} \
              {operations} {resource}",
-            quoted(servers),
-            quoted(&format!("User:{user}"))
+            shell_word(servers),
+            shell_word(&format!("User:{user}"))
         )
     };
     let topics = missing.topics.iter().map(|(topic, operations)| {
         let operations: String = operations.iter().map(|o| format!("--operation {o} ")).collect();
         command(
             &format!("{operations}--operation Describe"),
-            format!("--topic {}", quoted(topic)),
+            format!("--topic {}", shell_word(topic)),
         )
     });
     let groups = missing.groups.iter();
     topics
-        .chain(groups.map(|group| command("--operation Read", format!("--group {}", quoted(group)))))
+        .chain(groups.map(|group| command("--operation Read", format!("--group {}", shell_word(group)))))
         .collect()
 }
 
@@ -132,21 +133,9 @@ fn tessaridb(user: &str, needs: &Needs, is_full_name: impl Fn(&str) -> bool) -> 
         };
         format!("GRANT {} ON `{topic}` TO `{user}`;", names.join(", "))
     });
-    let groups = needs.groups.iter().map(|group| {
-        let group = group.replace('\\', r"\\").replace('\'', r"\'");
-        format!("GRANT read ON GROUP '{group}' TO `{user}`;")
-    });
+    let groups = needs.groups.iter();
+    let groups = groups.map(|group| format!("GRANT read ON GROUP {} TO `{user}`;", Quoted(group)));
     grants.chain(groups).collect()
-}
-
-/// Quotes `word` for a shell, if necessary.
-pub(crate) fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/=@".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }
 
 #[cfg(test)]

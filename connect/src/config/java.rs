@@ -5,9 +5,9 @@ mod syntax;
 mod untranslated;
 
 use super::{ConfigError, RegistryConfig, invalid};
-use crate::check::quoted;
 use std::collections::BTreeMap;
 use std::path::Path;
+use terminal::shell_word;
 use untranslated::{Treatment, treatment};
 
 /// Properties that librdkafka knows by another name.
@@ -198,7 +198,7 @@ impl JavaProperties {
             return Err(format!(
                 "ssl.keystore.location: the connector can't read JKS. Run `keytool -importkeystore -srckeystore {} \
                  -destkeystore client.p12 -deststoretype PKCS12`, and name that file instead",
-                quoted(&file)
+                shell_word(&file)
             ));
         } else {
             self.set("ssl.keystore.location", file);
@@ -212,7 +212,7 @@ fn truststore_error(prefix: &str, file: &str, next: &str) -> String {
     format!(
         "{prefix}ssl.truststore.location: the connector reads only PEM. Run `keytool -list -rfc -keystore {} > \
          ca.pem`, and {next}",
-        quoted(file)
+        shell_word(file)
     )
 }
 

@@ -2,7 +2,6 @@
 
 use super::java::JavaProperties;
 use super::{ConfigError, RegistryConfig, Secret, invalid, nearest, not_literal};
-use crate::check::quoted;
 use crate::oauth::Tokens;
 use rdkafka::ClientConfig;
 use rdkafka::client::{Client, ClientContext};
@@ -12,6 +11,7 @@ use rdkafka::types::RDKafkaConfRes;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use terminal::shell_word;
 
 /// Kafka client properties, under librdkafka's names. A dotted name such as `sasl.username` may be written as a nested
 /// TOML key.
@@ -283,7 +283,7 @@ impl KafkaProperties {
                 ". Check ssl.keystore.password. If the file has an older cipher, run `openssl pkcs12 -legacy -nodes \
                  -in {} -out client.pem`, and set ssl.certificate.location and ssl.key.location to \"client.pem\" in \
                  [kafka]",
-                quoted(file)
+                shell_word(file)
             ),
             _ if reason.contains("GSSAPI") => {
                 ". Set sasl.mechanism to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER".into()
