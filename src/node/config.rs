@@ -5,6 +5,7 @@
 
 mod defaults;
 mod environment;
+mod file;
 mod first_word;
 mod generated;
 mod help;
@@ -19,6 +20,7 @@ mod tls;
 mod values;
 
 pub use environment::FORMER_VARIABLES;
+pub(crate) use file::load_variables;
 pub(crate) use first_word::command_advice;
 pub use generated::{Completions, Manual};
 pub use limits::Limits;
@@ -53,6 +55,11 @@ pub struct Config {
     /// Data directory. A node creates it if it is missing; other commands only with --create.
     #[arg(value_name = "PATH", env = "TESSARIDB_PATH")]
     pub path: Option<PathBuf>,
+
+    /// Read variables from this file, with NAME=VALUE on each line. They override those of the environment, and flags
+    /// override both.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
 
     #[command(flatten)]
     pub listen: Listen,

@@ -3,7 +3,7 @@
 //! An image has one check for all its containers, but a container may run a connector, or a node with its own port or
 //! with TLS. So the check reads the command lines of the container's processes. It shares their environment variables.
 
-use crate::config::Config;
+use crate::config::{Config, load_variables};
 use anyhow::{Context, ensure};
 use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -27,7 +27,7 @@ pub fn health_check() -> anyhow::Result<()> {
     let node = lines
         .iter()
         .filter(|line| runs(line, "tessaridb"))
-        .filter_map(|line| Config::read_from(line).ok())
+        .filter_map(|line| load_variables(line).and_then(|()| Config::read_from(line)).ok())
         .find(|config| config.task.is_none() && config.is_node());
     match node {
         Some(node) => {

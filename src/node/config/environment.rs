@@ -33,12 +33,15 @@ fn with_former_variable(flag: Arg) -> Arg {
 }
 
 impl Config {
-    /// Reads the configuration of this process.
+    /// Reads the configuration of this process. Call it before any thread is started, because `--config` sets
+    /// environment variables.
     ///
     /// # Errors
     /// Invalid arguments, or a request for help.
     pub fn read() -> Result<Self, clap::Error> {
-        super::first_word::read(&std::env::args_os().collect::<Vec<_>>())
+        let arguments = Vec::from_iter(std::env::args_os());
+        super::load_variables(&arguments)?;
+        super::first_word::read(&arguments)
     }
 
     /// Like [`Self::read`], for these arguments, beginning with the program's name.

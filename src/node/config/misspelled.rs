@@ -29,6 +29,19 @@ pub fn misspelled_variables() -> Vec<String> {
     names.filter_map(warning).collect()
 }
 
+/// Why `name` is refused in the file of `--config`, which has no variables of other programs with this prefix.
+pub(super) fn unknown_variable(name: &str) -> Option<String> {
+    let uppercase = name.to_ascii_uppercase();
+    let own = uppercase.strip_prefix(PREFIX)?;
+    let known = known_names();
+    let meant = known.get(own).map(String::as_str).or_else(|| resembled(own, &known));
+    match meant.map(|meant| format!("{PREFIX}{meant}")) {
+        Some(meant) if meant == name => None,
+        Some(meant) => Some(format!("the variable {name} is unknown; did you mean {meant}?")),
+        None => Some(format!("the variable {name} is unknown; `tessaridb --help` lists all")),
+    }
+}
+
 fn known_names() -> BTreeSet<String> {
     fn collect(command: &Command, names: &mut BTreeSet<String>) {
         let variables = command

@@ -16,7 +16,10 @@ fn the_command_line_is_consistent() {
 fn every_flag_of_a_node_has_its_variable() {
     for arg in Config::command().get_arguments() {
         let id = arg.get_id().as_str();
-        if !["create", "execute", "file", "format", "parameters", "help", "version"].contains(&id) {
+        if !"config create execute file format parameters help version"
+            .split(' ')
+            .any(|name| name == id)
+        {
             let variable = arg.get_env().unwrap_or_else(|| panic!("--{id} has no variable"));
             assert!(variable.to_string_lossy().starts_with("TESSARIDB_"), "{variable:?}");
         }
