@@ -87,6 +87,8 @@ fn run(config: &Config) -> anyhow::Result<u8> {
         Some(Task::Consume(consume)) => return Ok(consume.arguments.run(remote(&consume.node)?)),
         Some(Task::Topic(topic)) => return Ok(topic.arguments.run(shell_on(remote(&topic.node)?)) as u8),
         Some(Task::Group(group)) => return Ok(group.arguments.run(shell_on(remote(&group.node)?)) as u8),
+        Some(Task::Export(export)) => return Ok(shell_on(remote(&export.node)?).export()),
+        Some(Task::Apply(apply)) => return Ok(apply.arguments.run(shell_on(remote(&apply.node)?))),
         Some(Task::Certs(certs)) => {
             let written =
                 issue::issue(&certs.dir, &certs.nodes, &certs.also, certs.renew).map_err(anyhow::Error::msg)?;

@@ -216,6 +216,9 @@ pub enum CatalogCommand {
     KeepStoreGroups { namespace: String, database: String },
     /// Declares a queue. If a share group already has a queue on the topic, the existing queue is kept.
     DefineQueue(Box<Queue>),
+    /// Declares a queue on a topic that the same batch declares, and whose id the proposer therefore can't know.
+    /// `queue.topic` is ignored. Needs store version 4.
+    DefineQueueOnNewTopic { topic: Uuid, queue: Box<Queue> },
     /// Changes the delivery rules of the queues of a message group (a group of TessariQL or Redis clients). Rules that
     /// are `None` in `changes` stay as they are, and the group keeps its progress.
     AlterQueues {

@@ -42,6 +42,7 @@ impl CatalogCommand {
             | Self::Grant { .. }
             | Self::AlterQuota { .. }
             | Self::DefineQueue(_)
+            | Self::DefineQueueOnNewTopic { .. }
             | Self::AlterQueues { .. }
             | Self::AlterGroup { .. } => SpaceUse::Growth,
             Self::Backup(command) => match **command {

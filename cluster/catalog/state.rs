@@ -414,6 +414,11 @@ impl CatalogState {
             CatalogCommand::AlterGroup { scope, group, changes } => self.alter_group(&scope, group, changes)?,
             CatalogCommand::KeepStoreGroups { namespace, database } => self.keep_store_groups(&namespace, database)?,
             CatalogCommand::DefineQueue(queue) => return self.define_queue(*queue),
+            CatalogCommand::DefineQueueOnNewTopic { topic, mut queue } => {
+                let row = self.topic_by_uuid(topic);
+                queue.topic = row.ok_or_else(|| unknown(ObjectKind::Topic, topic))?.id;
+                return self.define_queue(*queue);
+            }
             CatalogCommand::AlterQueues { topic, group, changes } => self.alter_queues(topic, &group, &changes)?,
             CatalogCommand::DropQueues(ids) => self.drop_queues(ids),
             CatalogCommand::OnBehalfOf { by, command } if self.has_same_permissions(by) => {

@@ -352,6 +352,30 @@ impl Auth {
         hash.await.map_err(|_| HashError::Busy)?.ok_or(HashError::Failed)
     }
 
+    /// Whether `password` is the newest password of `user`. This is no authentication: a mismatch is neither counted
+    /// nor throttled. So call it only for a client that may set this password, and whose account is `account`.
+    ///
+    /// # Errors
+    /// [`HashError::Busy`].
+    pub async fn is_password_of(&self, user: &User, account: Account, password: &[u8]) -> Result<bool, HashError> {
+        // The cache authenticates clients by user id. A user that is not committed yet may lose its id to another.
+        let is_committed = self.view().user(&user.name).is_some_and(|row| **row == *user);
+        let recent = self.verified.lock().find(user, password, self.now_ms());
+        if let Some(credential) = recent.filter(|_| is_committed) {
+            return Ok(credential == user.credential);
+        }
+        let hash = user.hash.clone();
+        let given = copy(password);
+        let here = AuthClient::new(None, "").charged_to(account);
+        let check = move || verify(&hash, &given).is_ok();
+        let checked = self.hasher.run(ClientClass::Known, &here, check).await;
+        let is_same = checked.map_err(|_| HashError::Busy)?;
+        if is_same && is_committed {
+            self.verified.lock().add(user, user.credential, password, self.now_ms());
+        }
+        Ok(is_same)
+    }
+
     /// Declares the first owner of a store without users. A store with users stays unchanged.
     ///
     /// # Errors

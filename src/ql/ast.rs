@@ -9,7 +9,7 @@ use super::value::{Object, Value};
 use crate::MessagePosition;
 use cluster::catalog::{
     Acknowledge, MemberChange, MemberSpec, Operation, QuotaEntity, QuotaKind, ReassignmentChange, Role, Roles,
-    ScopeName, TopicChange, TopicSpec,
+    ScopeName, TopicChange,
 };
 use jiff::Timestamp;
 use std::collections::BTreeSet;
@@ -22,6 +22,8 @@ pub struct LocatedStatement {
     /// The statement's byte range in the script, without the semicolon.
     pub span: Span,
     pub statement: Statement,
+    /// Whether the statement is a `DROP` with `IF EXISTS`.
+    pub if_exists: bool,
 }
 
 /// A topic name in a statement. `Display` prints it in TessariQL syntax.
@@ -85,12 +87,24 @@ pub enum Statement {
     Administer(Administration),
     /// Configures, saves, checks or restores the backup.
     Backup(BackupStatement),
+    /// `PLAN` and `APPLY`.
+    Setup(Setup),
     /// `BEGIN`: the declarations until COMMIT are applied atomically.
     Begin,
     /// `COMMIT`.
     Commit,
     /// `CANCEL`: drops the declarations since BEGIN.
     Cancel,
+}
+
+/// `PLAN` or `APPLY`, with the rest of the script: the declarations that the store should have.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Setup {
+    /// The id of the plan that `APPLY` commits. `None` for `PLAN`.
+    pub plan: Option<String>,
+    /// The `PRUNE` clause, with the full names of the topics that may be dropped although they have had records.
+    pub prune: Option<Vec<String>>,
+    pub statements: Vec<LocatedStatement>,
 }
 
 /// A statement about a queue, which TessariQL calls a message group.
@@ -125,13 +139,14 @@ pub enum QueueAction {
     },
 }
 
-/// The settings of a queue in `DEFINE GROUP` and `ALTER GROUP`. `DEFINE GROUP` requires `deadline_ms`.
+/// The settings of a queue in `DEFINE GROUP` and `ALTER GROUP`. `DEFINE GROUP` requires `deadline_ms`. `Some(None)` is
+/// a clause with the value `NONE`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueClauses {
-    pub deadline_ms: Option<u64>,
-    pub deliveries: Option<u32>,
-    pub in_flight: Option<u32>,
-    pub dead_letters: Option<TopicName>,
+    pub deadline_ms: Option<Option<u64>>,
+    pub deliveries: Option<Option<u32>>,
+    pub in_flight: Option<Option<u32>>,
+    pub dead_letters: Option<Option<TopicName>>,
 }
 
 /// A statement about the backup.
@@ -299,6 +314,7 @@ pub enum Info {
     History,
     Diagnostics,
     Quotas,
+    Setup,
     /// `INFO FOR BACKUP`, with the time of its optional `AT` clause.
     Backup(Option<PointInTime>),
     Users,
@@ -319,7 +335,6 @@ pub enum Declaration {
         name: String,
         settings: NamespaceSettings,
     },
-    /// `ALTER NAMESPACE`, which changes one setting.
     AlterNamespace {
         name: String,
         settings: NamespaceSettings,
@@ -338,11 +353,13 @@ pub enum Declaration {
     DefineTopic {
         if_not_exists: bool,
         name: TopicName,
-        spec: TopicSpec,
+        /// The `BY` clause, which follows `PARTITIONS`. `Some(None)` is `BY NONE`.
+        by: Option<Option<String>>,
+        clauses: Vec<TopicChange>,
     },
     AlterTopic {
         name: TopicName,
-        change: TopicChange,
+        clauses: Vec<TopicChange>,
     },
     DropTopic(TopicName),
 }
@@ -350,8 +367,8 @@ pub enum Declaration {
 /// The settings in a statement that defines or alters a namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NamespaceSettings {
-    /// Number of replicas. `REPLICATION NONE` is one.
-    pub replication: Option<u8>,
+    /// Number of replicas. `REPLICATION NONE` is one, and `REPLICATION DEFAULT` is `Some(None)`.
+    pub replication: Option<Option<u8>>,
     /// When a write is acknowledged.
     pub acknowledge: Option<Acknowledge>,
 }
@@ -388,10 +405,10 @@ pub enum Administration {
         name: String,
         scope: ScopeName,
         role: Role,
-        /// At least one of `credential` and `subject` is set.
+        /// At least one of `credential` and `subject` is set, except in a [`Setup`].
         credential: Option<Credential>,
-        /// The subject of the user's client certificates.
-        subject: Option<String>,
+        /// The subject of the user's client certificates. `Some(None)` is `SUBJECT NONE`.
+        subject: Option<Option<String>>,
     },
     AlterUser {
         name: String,
@@ -418,6 +435,10 @@ pub enum Credential {
     Password(SecretText),
     /// An Argon2id hash in PHC form.
     Hash(SecretText),
+    /// `PASSWORD NONE`.
+    NoPassword,
+    /// In a [`Setup`]: the name of a parameter that has no value.
+    Unbound(String),
 }
 
 /// One change of a user.

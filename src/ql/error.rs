@@ -162,6 +162,12 @@ pub enum ErrorKind {
     NoSuchRole(String),
     #[error("a password cannot be empty")]
     PasswordEmpty,
+    /// A setup has no value for the password of a new user.
+    #[error("the user {name} is new, but its password ${parameter} has no value")]
+    NoPassword { name: String, parameter: String },
+    /// The id in APPLY is not that of the current plan.
+    #[error("the store has changed since the plan was made, so nothing was applied; make a new plan")]
+    PlanOutdated,
     /// The tenant has used up its share of a limit.
     #[error("{0}")]
     NoCapacity(String),
@@ -215,6 +221,7 @@ impl ErrorKind {
             | Self::NodeTombstoned(_)
             | Self::NoCapacity(_)
             | Self::Backup(_)
+            | Self::PlanOutdated
             | Self::LastOwner(_)
             | Self::LastUser(_)
             | Self::FirstUserNotOwner => Code::Conflict,

@@ -41,6 +41,7 @@ mod readers;
 mod reports;
 mod reset;
 mod scan;
+mod setup;
 mod start;
 mod topics;
 mod trim;
@@ -62,7 +63,7 @@ pub use read::DEFAULT_LIMIT;
 pub use reports::{MemberReport, Reports};
 
 use super::ast::{Administration, LocatedStatement, Statement};
-use super::error::{Code, Error, ErrorKind, ScriptError};
+use super::error::{Code, Error, ErrorKind, ScriptError, Span};
 use super::parser::{MAX_WAIT, Parameters};
 use crate::parser::{MAX_UNRESERVED_MEMORY, parse_measured, value_memory};
 use crate::value::Value;
@@ -162,34 +163,28 @@ impl Scripts for Engine {
             let user = permissions_of(&view, &caller.subject).map_err(ErrorKind::from)?.user();
             let statements = parse_within(&caller.reservation, &script, &parameters).boxed().await?;
             drop((script, parameters));
-            let mut run = ScriptRun {
-                engine: self,
-                caller: &caller,
-                session: user.map_or_else(ScriptSession::default, |user| ScriptSession::of(user, &view)),
-                group: None,
-                barrier: None,
-                scope_changes: BTreeSet::new(),
-                budget: ResultBudget {
-                    size: self.response_bytes,
-                    left: self.response_bytes,
-                },
-                waits_until: Instant::now() + MAX_WAIT,
-                write_delay: Duration::ZERO,
-                may_open_store: false,
-            };
+            let session = user.map_or_else(ScriptSession::default, |user| ScriptSession::of(user, &view));
+            let mut run = ScriptRun::new(self, &caller, session);
             run.admit(&statements).boxed().await?;
             let mut outcomes = Vec::with_capacity(statements.len());
             // The number of statements that have taken effect. Those of a BEGIN block count at its end.
             let mut settled = 0;
             let mut is_partly_applied = false;
-            for LocatedStatement { span, statement } in statements {
+            for located in statements {
+                run.span = located.span;
                 if caller.reservation.shared_bytes() > 0 {
                     // This script holds memory of the shared response pool, which other requests may need. To release
                     // that memory soon, its remaining READs do not wait for new messages.
                     run.waits_until = Instant::now();
                 }
-                let contract = Contract::of(&statement);
-                match run.run(statement).boxed().await {
+                let contract = Contract::of(&located.statement);
+                match run.run(located.statement).boxed().await {
+                    Err(ErrorKind::Unknown { .. } | ErrorKind::NoSuchGroup(_)) if located.if_exists => {
+                        outcomes.push(Outcome::Done);
+                        if run.group.is_none() {
+                            settled = outcomes.len();
+                        }
+                    }
                     Ok(outcome) => {
                         if run.group.is_none() {
                             settled = outcomes.len() + 1;
@@ -206,7 +201,7 @@ impl Scripts for Engine {
                         let statement = Some(outcomes.len());
                         outcomes.truncate(settled);
                         return Err(ScriptError {
-                            error: Box::new(run.explained(kind, span).boxed().await),
+                            error: Box::new(run.explained(kind, run.span).boxed().await),
                             statement,
                             results: outcomes,
                             is_partly_applied,
@@ -368,14 +363,43 @@ struct ScriptRun<'e> {
     write_delay: Duration,
     /// Whether the last `DROP USER` had the clause `OPEN STORE`.
     may_open_store: bool,
+    /// The part of the script that an error is about.
+    span: Span,
 }
 
 impl<'e> ScriptRun<'e> {
+    fn new(engine: &'e Engine, caller: &'e Caller, session: ScriptSession) -> Self {
+        Self {
+            engine,
+            caller,
+            session,
+            group: None,
+            barrier: None,
+            scope_changes: BTreeSet::new(),
+            budget: ResultBudget {
+                size: engine.response_bytes,
+                left: engine.response_bytes,
+            },
+            waits_until: Instant::now() + MAX_WAIT,
+            write_delay: Duration::ZERO,
+            may_open_store: false,
+            span: Span::default(),
+        }
+    }
+
     fn throttle(&self) -> Throttle<'e> {
         Throttle {
             engine: self.engine,
             caller: self.caller,
         }
+    }
+
+    /// The caller's permissions in `view`, on a catalog that includes the declarations since BEGIN.
+    fn pending_permissions<'a>(&'a self, view: &'a CatalogState) -> Result<StatementPermissions<'a>, ErrorKind> {
+        Ok(StatementPermissions {
+            state: self.group.as_ref().map_or(view, |group| &group.pending),
+            ..self.engine.permissions(self.caller, &self.session, view)?
+        })
     }
 
     /// Does the work of a statement. Call it only through [`Self::run`].
@@ -508,6 +532,7 @@ impl<'e> ScriptRun<'e> {
                 }
             }
             Statement::Backup(statement) => return self.backup(statement, &permissions).boxed().await,
+            Statement::Setup(_) => return Err(ErrorKind::Internal("a setup has run as one statement".to_owned())),
             Statement::Begin => self.group = Some(DeclarationGroup::begin(by, view)),
             Statement::Cancel => self.group = None,
             Statement::Commit => {

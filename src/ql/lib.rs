@@ -18,6 +18,7 @@ mod print;
 mod print_statement;
 mod scan;
 mod size;
+mod topic_clauses;
 pub mod value;
 
 pub use error::{Code, Error, ErrorDetails, ErrorKind, Reason, ScriptError, Span};

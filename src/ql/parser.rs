@@ -11,6 +11,7 @@ mod member;
 mod queue;
 mod quota;
 mod records;
+mod setup;
 mod tokens;
 mod topic;
 mod user;
@@ -46,10 +47,10 @@ const MAX_REPORTS: usize = 10;
 pub const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// The first words of all statements.
-const VERBS: [&str; 25] = [
+const VERBS: [&str; 27] = [
     "USE", "DEFINE", "ALTER", "DROP", "CREATE", "INSERT", "UPDATE", "UPSERT", "DELETE", "PRODUCE", "READ", "RESET",
     "GRANT", "REVOKE", "INFO", "BEGIN", "COMMIT", "CANCEL", "BACKUP", "CHECK", "RESTORE", "ACK", "NACK", "COPY",
-    "TRIM",
+    "TRIM", "PLAN", "APPLY",
 ];
 
 /// Values of `$name`, by name.
@@ -89,8 +90,12 @@ pub(crate) fn parse_measured(
             break;
         }
         let start = parser.peek()?.1.start;
+        let is_in_setup = parser.is_in_setup;
         let statement = parser.statement()?;
         let span = parser.since(start);
+        if is_in_setup {
+            setup::check(&statement).map_err(|kind| kind.at(span))?;
+        }
         let invalid = |why| Err(ErrorKind::InvalidGroup(why).at(span));
         match (&statement, group) {
             (Statement::Begin, None) => group = Some(span),
@@ -118,7 +123,12 @@ pub(crate) fn parse_measured(
                 return Err(ErrorKind::InvalidValue(why).at(span));
             }
         }
-        statements.push(LocatedStatement { span, statement });
+        let if_exists = std::mem::take(&mut parser.has_if_exists);
+        statements.push(LocatedStatement {
+            span,
+            statement,
+            if_exists,
+        });
         if parser.peek()?.0 != Token::End && !parser.eat_mark(';')? {
             return Err(parser.unexpected("`;`"));
         }
@@ -126,7 +136,7 @@ pub(crate) fn parse_measured(
     let memory = 2 * script.len() + size_of_val(&statements[..]) + parser.script_size.memory();
     match group {
         Some(span) => Err(ErrorKind::InvalidGroup("there is no COMMIT or CANCEL for this BEGIN").at(span)),
-        None => Ok((statements, memory - parser.reserved)),
+        None => Ok((setup::nest(statements), memory - parser.reserved)),
     }
 }
 
@@ -242,6 +252,10 @@ struct Parser<'s> {
     parameters: &'s Parameters,
     /// Whether the source is part of a response, to which the limits of a script do not apply.
     is_response: bool,
+    /// Whether `PLAN` or `APPLY` has been parsed.
+    is_in_setup: bool,
+    /// Whether the current statement has `IF EXISTS`.
+    has_if_exists: bool,
     /// The keywords that the parser has compared with the next token. If none matches, the syntax error suggests the
     /// most similar one.
     tried: Vec<&'static str>,
@@ -258,6 +272,8 @@ impl<'s> Parser<'s> {
             reserved: 0,
             parameters,
             is_response: false,
+            is_in_setup: false,
+            has_if_exists: false,
             tried: Vec::new(),
         }
     }
@@ -288,6 +304,8 @@ impl<'s> Parser<'s> {
             "GRANT" => Ok(Statement::Administer(Administration::Grant(self.grant("TO")?))),
             "REVOKE" => Ok(Statement::Administer(Administration::Revoke(self.grant("FROM")?))),
             "INFO" => self.info().map(Statement::Info),
+            "PLAN" => self.setup(None),
+            "APPLY" => self.string().and_then(|plan| self.setup(Some(plan))),
             "BEGIN" => Ok(Statement::Begin),
             "COMMIT" if self.eat("GROUP")? => self.commit_group(),
             "COMMIT" => Ok(Statement::Commit),
@@ -332,6 +350,7 @@ impl<'s> Parser<'s> {
 
     fn drop_(&mut self) -> Result<Statement, Error> {
         let what = self.one_of(&["NAMESPACE", "DATABASE", "TOPIC", "REPLICA", "USER", "GROUP", "OFFSETS"])?;
+        self.has_if_exists = self.eat("IF")? && self.expect("EXISTS").map(|()| true)?;
         Ok(match what {
             "GROUP" => self.drop_group()?,
             "OFFSETS" => self.drop_offsets()?,
@@ -368,6 +387,7 @@ impl<'s> Parser<'s> {
             "GROUP",
             "QUEUES",
             "QUOTAS",
+            "SETUP",
             "CLIENTS",
             "BACKUP",
         ];
@@ -383,6 +403,7 @@ impl<'s> Parser<'s> {
             "HISTORY" => Info::History,
             "DIAGNOSTICS" => Info::Diagnostics,
             "QUOTAS" => Info::Quotas,
+            "SETUP" => Info::Setup,
             "BACKUP" if self.eat("AT")? => Info::Backup(Some(self.point_in_time()?)),
             "BACKUP" => Info::Backup(None),
             "USERS" => Info::Users,

@@ -2,12 +2,12 @@
 
 use super::ast::*;
 use super::print::{FieldName, list, object};
+use super::topic_clauses::TopicClauses;
 use super::value::{Value, duration_text};
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::identifier::Quoted;
 use cluster::catalog::{
-    Acknowledge, Cleanup, CleanupChange, MemberChange, QuotaEntity, QuotaKind, QuotaName, ReassignmentChange, Roles,
-    ScopeName, TopicChange,
+    Acknowledge, MemberChange, QuotaEntity, QuotaKind, QuotaName, ReassignmentChange, Roles, ScopeName, TopicChange,
 };
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -100,6 +100,7 @@ impl Display for Statement {
                 Info::Clients(None) => f.write_str("INFO FOR CLIENTS"),
                 Info::Clients(Some(limit)) => write!(f, "INFO FOR CLIENTS LIMIT {limit}"),
                 Info::Quotas => f.write_str("INFO FOR QUOTAS"),
+                Info::Setup => f.write_str("INFO FOR SETUP"),
                 Info::Backup(at) => {
                     f.write_str("INFO FOR BACKUP")?;
                     clause(f, "AT", *at)
@@ -114,6 +115,18 @@ impl Display for Statement {
             Self::Administer(administration) => administration.fmt(f),
             Self::Backup(backup) => backup.fmt(f),
             Self::Queue(statement) => statement.fmt(f),
+            Self::Setup(setup) => {
+                match &setup.plan {
+                    Some(plan) => write!(f, "APPLY {}", Quoted(plan))?,
+                    None => f.write_str("PLAN")?,
+                }
+                if let Some(topics) = &setup.prune {
+                    f.write_str(if topics.is_empty() { " PRUNE" } else { " PRUNE DROP " })?;
+                    list(f, topics.iter().map(|topic| Quoted(topic)))?;
+                }
+                let mut statements = setup.statements.iter();
+                statements.try_for_each(|located| write!(f, "; {}", located.statement))
+            }
             Self::Begin => f.write_str("BEGIN"),
             Self::Commit => f.write_str("COMMIT"),
             Self::Cancel => f.write_str("CANCEL"),
@@ -123,10 +136,10 @@ impl Display for Statement {
 
 impl Display for QueueClauses {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        clause(f, "ACK DEADLINE", self.deadline_ms.map(time))?;
-        clause(f, "DELIVERIES", self.deliveries)?;
-        clause(f, "IN FLIGHT", self.in_flight)?;
-        clause(f, "DEAD LETTER TO", self.dead_letters.as_ref())
+        optional_clause(f, "ACK DEADLINE", self.deadline_ms.map(|ms| ms.map(time)))?;
+        optional_clause(f, "DELIVERIES", self.deliveries)?;
+        optional_clause(f, "IN FLIGHT", self.in_flight)?;
+        optional_clause(f, "DEAD LETTER TO", self.dead_letters.as_ref().map(Option::as_ref))
     }
 }
 
@@ -241,40 +254,25 @@ impl Display for Declaration {
             Self::DefineTopic {
                 if_not_exists,
                 name,
-                spec,
+                by,
+                clauses,
             } => {
                 define(f, "TOPIC", *if_not_exists, name)?;
-                if spec.partitions != 1 || spec.by.is_some() {
-                    write!(f, " PARTITIONS {}", spec.partitions)?;
+                for run in clauses.split_inclusive(|clause| matches!(clause, TopicChange::Partitions(_))) {
+                    TopicClauses(run).fmt(f)?;
+                    match (run.last(), by.as_ref().map(Option::as_deref)) {
+                        (Some(TopicChange::Partitions(_)), Some(Some(field))) if field.eq_ignore_ascii_case("NONE") => {
+                            write!(f, " BY {}", Quoted(field))?;
+                        }
+                        (Some(TopicChange::Partitions(_)), Some(field)) => {
+                            clause_or_none(f, "BY", field.map(FieldName))?;
+                        }
+                        _ => {}
+                    }
                 }
-                clause(f, "BY", spec.by.as_deref().map(FieldName))?;
-                clause(f, "RETAIN", spec.retain_ms.map(time))?;
-                clause(f, "RETAIN BYTES", spec.retain_bytes)?;
-                clause(f, "MAX BYTES", spec.max_bytes)?;
-                let defaults = Cleanup::default().fields();
-                let mut set = spec
-                    .cleanup
-                    .fields()
-                    .into_iter()
-                    .filter(|field| !defaults.contains(field));
-                set.try_for_each(|field| cleanup_clause(f, field))
+                Ok(())
             }
-            Self::AlterTopic { name, change } => {
-                write!(f, "ALTER TOPIC {name}")?;
-                match change {
-                    TopicChange::Partitions(count) => write!(f, " PARTITIONS {count}"),
-                    TopicChange::RetainMs(to) => clause_or_none(f, "RETAIN", to.map(time)),
-                    TopicChange::RetainBytes(to) => clause_or_none(f, "RETAIN BYTES", *to),
-                    TopicChange::MaxBytes(to) => clause_or_none(f, "MAX BYTES", *to),
-                    TopicChange::Cleanup(change) => cleanup_clause(f, *change),
-                    // These changes have no TessariQL syntax, because only Kafka clients make them.
-                    TopicChange::LogAppendTime(_)
-                    | TopicChange::MaxAheadMs(_)
-                    | TopicChange::MaxBehindMs(_)
-                    | TopicChange::MinInSync(_)
-                    | TopicChange::KafkaConfig(..) => Ok(()),
-                }
-            }
+            Self::AlterTopic { name, clauses } => write!(f, "ALTER TOPIC {name}{}", TopicClauses(clauses)),
             Self::DropTopic(name) => write!(f, "DROP TOPIC {name}"),
         }
     }
@@ -284,8 +282,9 @@ impl Display for Declaration {
 impl Display for NamespaceSettings {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let replication = self.replication.map(|count| match count {
-            1 => "NONE".to_owned(),
-            count => format!("FACTOR {count}"),
+            None => "DEFAULT".to_owned(),
+            Some(1) => "NONE".to_owned(),
+            Some(count) => format!("FACTOR {count}"),
         });
         let acknowledge = self.acknowledge.map(|level| match level {
             Acknowledge::Leader => "LEADER",
@@ -367,12 +366,11 @@ impl Display for Administration {
                 match credential {
                     Some(Credential::Password(_)) => write!(f, " PASSWORD '{}'", SecretText::REDACTED)?,
                     Some(Credential::Hash(_)) => write!(f, " PASSHASH '{}'", SecretText::REDACTED)?,
+                    Some(Credential::NoPassword) => f.write_str(" PASSWORD NONE")?,
+                    Some(Credential::Unbound(parameter)) => write!(f, " PASSWORD ${parameter}")?,
                     None => {}
                 }
-                match subject {
-                    Some(subject) => write!(f, " SUBJECT {}", Quoted(subject)),
-                    None => Ok(()),
-                }
+                optional_clause(f, "SUBJECT", subject.as_ref().map(|text| text.as_deref().map(Quoted)))
             }
             Self::AlterUser { name, change } => {
                 write!(f, "ALTER USER {} ", Identifier(name))?;
@@ -457,20 +455,7 @@ fn define(f: &mut Formatter<'_>, kind: &str, if_not_exists: bool, name: impl Dis
     )
 }
 
-fn cleanup_clause(f: &mut Formatter<'_>, change: CleanupChange) -> fmt::Result {
-    match change {
-        CleanupChange::Policy(policy) if policy.compacts() => f.write_str(" COMPACT"),
-        CleanupChange::Policy(_) => f.write_str(" COMPACT NONE"),
-        CleanupChange::MinDirtyRatio(to) => clause_or_none(f, "DIRTY RATIO", to.map(Value::Float)),
-        CleanupChange::MinLagMs(to) => clause_or_none(f, "MIN LAG", to.map(time)),
-        CleanupChange::MaxLagMs(to) => clause_or_none(f, "MAX LAG", to.map(time)),
-        CleanupChange::TombstoneMs(to) => clause_or_none(f, "TOMBSTONES", to.map(time)),
-        CleanupChange::SegmentMs(to) => clause_or_none(f, "SEGMENT", to.map(time)),
-        CleanupChange::SegmentBytes(to) => clause_or_none(f, "SEGMENT BYTES", to),
-    }
-}
-
-fn time(ms: u64) -> String {
+pub(crate) fn time(ms: u64) -> String {
     duration_text(Duration::from_millis(ms))
 }
 
@@ -503,6 +488,11 @@ fn clause_or_none(f: &mut Formatter<'_>, keyword: &str, value: Option<impl Displ
         Some(value) => write!(f, " {keyword} {value}"),
         None => write!(f, " {keyword} NONE"),
     }
+}
+
+/// Like [`clause_or_none`], but prints nothing if the clause is omitted.
+fn optional_clause(f: &mut Formatter<'_>, keyword: &str, value: Option<Option<impl Display>>) -> fmt::Result {
+    value.map_or(Ok(()), |value| clause_or_none(f, keyword, value))
 }
 
 fn address(f: &mut Formatter<'_>, keyword: &str, at: Option<&str>) -> fmt::Result {

@@ -212,7 +212,7 @@ fn checked(kind: ObjectKind, name: &str) -> Result<String, StoreError> {
     Ok(name.to_owned())
 }
 
-fn is_confirmed(question: &str) -> bool {
+pub(crate) fn is_confirmed(question: &str) -> bool {
     let mut response = String::new();
     write!(terminal::err(), "{question}").is_ok()
         && io::stdin().read_line(&mut response).is_ok()

@@ -30,6 +30,7 @@ mod remote;
 mod response;
 mod script;
 mod selection;
+mod setup;
 mod status;
 mod store;
 mod table;
@@ -45,6 +46,7 @@ pub use grammar::forms as statement_forms;
 pub use pipe::{ConsumeArgs, ProduceArgs};
 pub use prompt::{ask_password, can_ask};
 pub use remote::Remote;
+pub use setup::ApplyArgs;
 pub use store::{ScriptTarget, StoreError};
 pub use view::{Format, ReportFormat};
 

@@ -18,6 +18,7 @@ mod pipe;
 mod proto_formats;
 mod proxies;
 mod scripts;
+mod setup;
 mod shell;
 mod slow;
 mod store_settings;

@@ -25,6 +25,9 @@ const PARTITION_BYTES: u64 = 256;
 /// remembers for each topic. Each name is stored as an 8-byte hash.
 const MAX_DROPPED_GROUPS: usize = 64;
 
+/// The store version of [`DefineQueueOnNewTopic`](crate::CatalogCommand::DefineQueueOnNewTopic).
+const NEW_TOPIC_QUEUES_VERSION: u32 = 4;
+
 /// Identifies a queue by name: the group scope (only for a share group), the group's name, the topic, and the partition
 /// (only for a queue of one partition).
 type NameKey = (Option<Scope>, Arc<str>, TopicId, Option<u32>);
@@ -148,6 +151,11 @@ impl DeclaredQueues {
 }
 
 impl CatalogState {
+    /// Whether the store version allows one batch to declare a topic and its queues.
+    pub fn has_queues_on_new_topics(&self) -> bool {
+        self.store_version >= NEW_TOPIC_QUEUES_VERSION
+    }
+
     /// The bytes that the tenants' queues take in the catalog, and the limit for all tenants together.
     pub fn queue_charges(&self) -> (Charges, u64) {
         (self.queues.charges.clone(), MAX_QUEUE_BYTES)

@@ -13,6 +13,8 @@ pub enum Task {
     Consume(ConsumeTask),
     Topic(Box<TopicTask>),
     Group(GroupTask),
+    Export(Export),
+    Apply(Apply),
     Certs(Certs),
     Form(Form),
     Advertise(Advertise),
@@ -92,6 +94,32 @@ pub struct GroupTask {
     /// What to do.
     #[command(flatten)]
     pub arguments: shell::GroupArgs,
+
+    /// The node to ask.
+    #[command(flatten)]
+    pub node: NodeAccess,
+}
+
+/// Print the store's namespaces, databases, topics, queues, users, grants and quotas as TessariQL.
+///
+/// Prints what the user may see, in a stable order, and without passwords. `apply` takes the result.
+#[derive(Clone, Debug, Args)]
+pub struct Export {
+    /// The node to ask.
+    #[command(flatten)]
+    pub node: NodeAccess,
+}
+
+/// Make the store match a file of declarations.
+///
+/// Prints the changes, and makes all of them or none. What the file omits stays unchanged. Exits with status 0 if the
+/// store matches the file, 1 after a refusal, 2 if the store or a file is not accessible, and 3 if --dry-run has found
+/// differences.
+#[derive(Clone, Debug, Args)]
+pub struct Apply {
+    /// What to apply.
+    #[command(flatten)]
+    pub arguments: shell::ApplyArgs,
 
     /// The node to ask.
     #[command(flatten)]

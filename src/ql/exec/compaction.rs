@@ -3,6 +3,7 @@
 use super::super::error::ErrorKind;
 use super::super::value::{Object, Value};
 use super::message::key_bytes;
+use crate::topic_clauses::retention;
 use cluster::catalog::{Cleanup, CleanupChange, CleanupPolicy, Topic, TopicChange};
 use std::time::Duration;
 
@@ -27,42 +28,47 @@ pub(super) fn key_required(topic: &Topic, advice: &str) -> ErrorKind {
     ErrorKind::InvalidValue(format!("{name} is compacted, and each message needs a key; {advice}"))
 }
 
-/// The retention that is in effect, in milliseconds and bytes.
-pub(super) fn retention(topic: &Topic) -> (Option<u64>, Option<u64>) {
-    if topic.cleanup.policy.deletes() {
-        (topic.retain_ms, topic.retain_bytes)
-    } else {
-        (None, None)
-    }
-}
-
-/// Converts a clause of ALTER TOPIC to changes for the catalog. In TessariQL, COMPACT and RETAIN are independent, but
-/// the cleanup policy combines both.
+/// Converts the clauses of ALTER TOPIC to changes for the catalog. In TessariQL, COMPACT and RETAIN are independent,
+/// but the cleanup policy combines both.
 ///
-/// Turning on COMPACT also removes the retention time if it equals the default, `default_ms`. The user probably never
-/// chose that time, and retention would delete even the newest record of a key.
-pub(super) fn topic_changes(topic: &Topic, change: TopicChange, default_ms: Option<u64>) -> Vec<TopicChange> {
+/// Without a RETAIN clause, turning on COMPACT also removes the retention time if it equals the default, `default_ms`.
+/// The user probably never chose that time, and retention would delete even the newest record of a key.
+pub(super) fn topic_changes(topic: &Topic, clauses: Vec<TopicChange>, default_ms: Option<u64>) -> Vec<TopicChange> {
     let (mut ms, mut bytes) = retention(topic);
-    let mut compacts = topic.cleanup.policy.compacts();
+    let compact = clauses.iter().find_map(|clause| match clause {
+        TopicChange::Cleanup(CleanupChange::Policy(to)) => Some(to.compacts()),
+        _ => None,
+    });
+    let compacts = compact.unwrap_or(topic.cleanup.policy.compacts());
     let is_usual = topic.cleanup.policy == CleanupPolicy::Delete;
-    match change {
-        TopicChange::RetainMs(to) if !is_usual => ms = to,
-        TopicChange::RetainBytes(to) if !is_usual => bytes = to,
-        TopicChange::Cleanup(CleanupChange::Policy(to)) => compacts = to.compacts(),
-        other => return vec![other],
-    }
     if is_usual && compacts && ms == default_ms {
         ms = None;
+    }
+    let mut sets_policy = compact.is_some();
+    let mut changes = Vec::new();
+    for clause in clauses {
+        match clause {
+            TopicChange::RetainMs(to) if sets_policy || !is_usual => (ms, sets_policy) = (to, true),
+            TopicChange::RetainBytes(to) if sets_policy || !is_usual => (bytes, sets_policy) = (to, true),
+            TopicChange::Cleanup(CleanupChange::Policy(_)) => {}
+            // The catalog refuses a count that does not grow, as Kafka does.
+            TopicChange::Partitions(count) if count as usize == topic.partitions.len() => {}
+            other => changes.push(other),
+        }
+    }
+    if !sets_policy {
+        return changes;
     }
     // A Kafka client may have set retention limits on a topic whose policy is only `compact`. They have no effect
     // there, and INFO does not show them. Overwrite both the time and the size limit, so that the new policy does not
     // activate such hidden values.
     let policy = CleanupPolicy::new(compacts, ms.or(bytes).is_some());
-    vec![
+    changes.extend([
         TopicChange::RetainMs(ms),
         TopicChange::RetainBytes(bytes),
         TopicChange::Cleanup(CleanupChange::Policy(policy)),
-    ]
+    ]);
+    changes
 }
 
 /// The settings of compaction for INFO; NONE if the topic is not compacted.

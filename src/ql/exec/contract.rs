@@ -77,6 +77,8 @@ impl Contract {
             Statement::Info(
                 Info::Node | Info::Health | Info::Load | Info::History | Info::Diagnostics | Info::Clients(_),
             ) => query(Free, Local),
+            // An outdated export would look like a change when it is applied.
+            Statement::Info(Info::Setup) => query(Free, Confirmed),
             Statement::Info(_) => query(Free, Diagnostic),
             Statement::Declare(_) | Statement::Administer(_) => command(Free, Confirmed, Catalog),
             Statement::Backup(backup) => match backup {
@@ -88,6 +90,9 @@ impl Contract {
                 | BackupStatement::Restore(_)
                 | BackupStatement::CancelRestore => command(Free, Confirmed, Catalog),
             },
+            // Each statement of the plan runs under its own contract.
+            Statement::Setup(setup) if setup.plan.is_none() => query(Free, Confirmed),
+            Statement::Setup(_) => command(Free, Confirmed, Catalog),
             Statement::Begin => command(Free, Confirmed, Unlisted),
             Statement::Commit => command(Free, Local, Catalog),
             Statement::Cancel => command(Free, Local, Unlisted),
@@ -123,6 +128,7 @@ impl ScriptRun<'_> {
         let needs_client = Contract::of(&statement).needs_client;
         let outcome = match statement {
             Statement::Copy(copy) => self.copy_groups(copy).boxed().await,
+            Statement::Setup(setup) => self.run_setup(setup).boxed().await,
             statement => self.run_atomic(statement).await,
         };
         match outcome {

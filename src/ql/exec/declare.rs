@@ -10,6 +10,7 @@ use super::permissions::StatementPermissions;
 use super::permissions::path;
 use crate::ast::Statement;
 use crate::ast::{Consume, ConsumeStep, QueueStatement, Read, ResetGroup, TrimTopic};
+use crate::topic_clauses::new_topic;
 use auth::Auth;
 use auth::topic_names::{TopicPath, is_part};
 use auth::{AccessTarget, Action, parse_hash};
@@ -18,7 +19,7 @@ use cluster::catalog::identifier::Identifier;
 use cluster::catalog::identifier::Quoted;
 use cluster::catalog::{
     self, CatalogCommand, CatalogState, MemberChange, MemberCommand, MemberPhase, PasswordHash, Requester, Role,
-    ScopeName, User, UserRef,
+    ScopeName, TopicChange, TopicSpec, User, UserRef,
 };
 use cluster::membership::{check_roles, drop_command};
 use std::sync::Arc;
@@ -52,11 +53,16 @@ impl DeclarationGroup {
 
     /// Adds a declaration after validating it.
     pub(super) fn add(&mut self, mut command: CatalogCommand, audit_line: String) -> Result<(), ErrorKind> {
-        // A topic that was declared since BEGIN gets its final id only at COMMIT. Until then, it can't be altered or
-        // dropped, because these commands refer to the id.
-        if let CatalogCommand::AlterTopic { topic, .. } | CatalogCommand::DropTopic { topic } = &command
-            && self.before.topic_by_id(*topic).is_none()
-        {
+        // A topic that was declared since BEGIN gets its final id only at COMMIT. Until then, neither it nor its queues
+        // can be altered or dropped, because these commands refer to the id.
+        let topic = match &command {
+            CatalogCommand::AlterTopic { topic, .. }
+            | CatalogCommand::DropTopic { topic }
+            | CatalogCommand::AlterQueues { topic, .. } => Some(*topic),
+            CatalogCommand::DropQueues(queues) => queues.first().map(|(topic, _)| *topic),
+            _ => None,
+        };
+        if topic.is_some_and(|topic| self.before.topic_by_id(topic).is_none()) {
             return Err(ErrorKind::InvalidGroup(
                 "a topic declared since BEGIN cannot be altered or dropped before COMMIT",
             ));
@@ -97,7 +103,7 @@ impl StatementPermissions<'_> {
                 CatalogCommand::DefineNamespace {
                     name,
                     if_not_exists,
-                    replication: settings.replication,
+                    replication: settings.replication.flatten(),
                     acknowledge: settings.acknowledge.unwrap_or_default(),
                 }
             }
@@ -105,7 +111,7 @@ impl StatementPermissions<'_> {
                 self.may(Action::Declare, AccessTarget::Namespace(self.namespace(&name)?), &name)?;
                 CatalogCommand::AlterNamespace {
                     name,
-                    replication: settings.replication.map(Some),
+                    replication: settings.replication,
                     acknowledge: settings.acknowledge,
                 }
             }
@@ -132,39 +138,61 @@ impl StatementPermissions<'_> {
             Declaration::DefineTopic {
                 if_not_exists,
                 name,
-                spec,
+                by,
+                clauses,
             } => {
                 let (namespace, database) = self.database_of(&name)?;
                 self.may(Action::Create, path(namespace, database, &name), &name.plain())?;
                 self.check_new_topic([&namespace.name, &database.name, &name.name])?;
+                self.check_min_replicas(&namespace.name, &clauses)?;
                 CatalogCommand::DefineTopic {
                     namespace: namespace.name.clone(),
                     database: database.name.clone(),
                     name: name.name,
                     if_not_exists,
-                    spec,
+                    spec: TopicSpec {
+                        by: by.flatten(),
+                        ..new_topic(&clauses)
+                    },
                     uuid: Uuid::new_v4(),
                     now_ms: own_ms(),
                 }
             }
-            Declaration::AlterTopic { name, change } => {
-                let action = match change {
-                    catalog::TopicChange::Partitions(_) => Action::Alter,
+            Declaration::AlterTopic { name, clauses } => {
+                let action = match clauses[..] {
+                    [TopicChange::Partitions(_)] => Action::Alter,
                     _ => Action::AlterConfigs,
                 };
                 let topic = self.topic(&name, action)?;
-                let default_ms = self
-                    .state
-                    .retain_ms_for(&topic.namespace_name, &catalog::TopicSpec::default());
+                if clauses
+                    .iter()
+                    .any(|clause| matches!(clause, TopicChange::Partitions(_)))
+                {
+                    self.topic(&name, Action::Alter)?;
+                }
+                self.check_min_replicas(&topic.namespace_name, &clauses)?;
+                let default_ms = self.state.retain_ms_for(&topic.namespace_name, &TopicSpec::default());
                 CatalogCommand::AlterTopic {
                     topic: topic.id,
-                    changes: topic_changes(topic, change, default_ms),
+                    changes: topic_changes(topic, clauses, default_ms),
                 }
             }
             Declaration::DropTopic(name) => CatalogCommand::DropTopic {
                 topic: self.topic(&name, Action::Delete)?.id,
             },
         })
+    }
+
+    /// Refuses a `MIN REPLICAS` that promises more than the majority for which writes wait.
+    fn check_min_replicas(&self, namespace: &str, clauses: &[TopicChange]) -> Result<(), ErrorKind> {
+        let replicas = self.state.replicas(self.namespace(namespace)?.replication);
+        let majority = replicas / 2 + 1;
+        match new_topic(clauses).min_in_sync {
+            Some(count) if replicas.min(count.into()) > majority => Err(ErrorKind::InvalidValue(format!(
+                "MIN REPLICAS {count} is too high: writes wait for {majority} of the topic's {replicas} replicas"
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Refuses a name for a new topic if Kafka clients could not use it. Without plain names, they address a topic as
@@ -251,7 +279,9 @@ impl StatementPermissions<'_> {
                 subject,
             } => {
                 self.administers_scope(&scope)?;
-                let can_administer = (role, &scope) == (Role::Owner, &ScopeName::Store) && credential.is_some();
+                let subject = subject.flatten();
+                let has_password = !matches!(credential, None | Some(Credential::NoPassword));
+                let can_administer = (role, &scope) == (Role::Owner, &ScopeName::Store) && has_password;
                 if self.state.is_open() && !can_administer {
                     return Err(ErrorKind::FirstUserNotOwner);
                 }
@@ -263,7 +293,11 @@ impl StatementPermissions<'_> {
                     Some(Credential::Hash(hash)) => {
                         parse_hash(hash.expose()).map_err(|error| ErrorKind::InvalidValue(error.to_string()))?
                     }
-                    None => PasswordHash::none(),
+                    Some(Credential::Unbound(parameter)) => return Err(ErrorKind::NoPassword { name, parameter }),
+                    Some(Credential::NoPassword) | None => {
+                        self.check_has_subjects("PASSWORD NONE")?;
+                        PasswordHash::none()
+                    }
                 };
                 CatalogCommand::DefineUser {
                     name,

@@ -69,10 +69,7 @@ impl ScriptRun<'_> {
     /// The result of a statement that has made `change`, if it affects groups. `view` is the catalog before it.
     pub(super) async fn report_detached_groups(&self, change: ScopeChange, view: &CatalogState) -> Option<Value> {
         let engine = self.engine;
-        let permissions = StatementPermissions {
-            state: self.group.as_ref().map_or(view, |group| &group.pending),
-            ..engine.permissions(self.caller, &self.session, view).ok()?
-        };
+        let permissions = self.pending_permissions(view).ok()?;
         let search = retry_without_leader(&engine.broker, || find(engine, change, &permissions).boxed());
         let (note, statement) = match timeout(SEARCH_TIMEOUT, search).await {
             Ok(Ok(groups)) if groups.is_empty() => return None,

@@ -34,10 +34,7 @@ impl ScriptRun<'_> {
     /// For an error about a name that does not exist, the most similar name that the caller may see.
     async fn suggestion(&self, kind: &ErrorKind) -> Option<String> {
         let view = self.engine.broker.catalog().view();
-        let permissions = StatementPermissions {
-            state: self.group.as_ref().map_or(&*view, |group| &group.pending),
-            ..self.engine.permissions(self.caller, &self.session, &view).ok()?
-        };
+        let permissions = self.pending_permissions(&view).ok()?;
         let (name, names) = match kind {
             ErrorKind::Unknown { kind, name } => (name.as_str(), names(*kind, &permissions)),
             // A user with the role `none` gets `NotGranted` even if the topic does not exist, so this error may also

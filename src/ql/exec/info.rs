@@ -15,6 +15,7 @@ use super::load::info_load;
 use super::permissions::StatementPermissions;
 use super::queues::info_queues;
 use super::quotas::info_quotas;
+use super::setup::export;
 use super::topics::{info_topic, info_topics};
 use super::{Engine, ScriptSession};
 use auth::{AccessTarget, Action};
@@ -96,6 +97,12 @@ fn declared_objects(info: &Info, permissions: &StatementPermissions<'_>) -> usiz
             .map(|user| of_user(user))
             .sum(),
         Info::User(name) => permissions.own_user(name).map_or(0, of_user),
+        Info::Setup => {
+            let seen = state
+                .topics()
+                .filter(|topic| permissions.sees(AccessTarget::Topic(topic)));
+            seen.count() + declared_objects(&Info::Users, permissions)
+        }
         Info::History | Info::Backup(_) | Info::Groups | Info::Group(_) | Info::Queues => 0,
     }
 }
@@ -189,6 +196,7 @@ pub(super) async fn info(
             permissions.may(Action::Describe, AccessTarget::Store, "the store")?;
             info_quotas(permissions.state, &broker.storage_use())
         }
+        Info::Setup => export(permissions).await,
         Info::Users => {
             permissions.administers_users("users")?;
             let users = permissions.state.users().filter(|user| permissions.administers(user));

@@ -79,11 +79,14 @@ pub(super) async fn plan(
             acknowledge(Acknowledgement::Release, positions, delay_ms.unwrap_or(0))
         }
         _ if targets.is_empty() => Err(ErrorKind::NoSuchGroup(group.clone())),
-        QueueAction::Alter(clauses) => Ok(QueuePlan::Declare(Box::new(CatalogCommand::AlterQueues {
-            topic: topic.id,
-            group: group.clone(),
-            changes: rules(clauses, topic, permissions)?.into(),
-        }))),
+        QueueAction::Alter(clauses) => {
+            check_removes_no_rule(clauses, permissions.state, topic, group)?;
+            Ok(QueuePlan::Declare(Box::new(CatalogCommand::AlterQueues {
+                topic: topic.id,
+                group: group.clone(),
+                changes: rules(clauses, topic, permissions)?.into(),
+            })))
+        }
         QueueAction::Drop => Ok(QueuePlan::Declare(
             CatalogCommand::drop_queues(permissions.state.message_queues(topic.id, group)).into(),
         )),
@@ -108,17 +111,39 @@ fn targets(
     Ok(all.filter(|target| wanted.contains(&target.index)).collect())
 }
 
+/// Refuses `NONE` for a rule that the group has. The catalog can only change a rule's value.
+fn check_removes_no_rule(
+    clauses: &QueueClauses,
+    state: &CatalogState,
+    topic: &Topic,
+    group: &str,
+) -> Result<(), ErrorKind> {
+    let mut rules = state
+        .message_queues(topic.id, group)
+        .map(|queue| state.queue_rules(queue));
+    if rules.any(|rules| {
+        clauses.deadline_ms == Some(None) && rules.lock_ms.is_some()
+            || clauses.deliveries == Some(None) && rules.max_deliveries.is_some()
+            || clauses.in_flight == Some(None) && rules.max_unfinished.is_some()
+            || clauses.dead_letters == Some(None) && rules.dead_letters.is_some()
+    }) {
+        let why = "a setting of a group can change, but can't return to NONE; give a value, or drop the group first";
+        return Err(ErrorKind::InvalidValue(why.to_owned()));
+    }
+    Ok(())
+}
+
 /// Converts the clauses of DEFINE GROUP or ALTER GROUP to queue rules. Omitted clauses stay unset.
 fn rules(
     clauses: &QueueClauses,
     topic: &Topic,
     permissions: &StatementPermissions<'_>,
 ) -> Result<QueueRules, ErrorKind> {
-    let dead_letters = clauses.dead_letters.as_ref();
+    let dead_letters = clauses.dead_letters.as_ref().and_then(Option::as_ref);
     Ok(QueueRules {
-        lock_ms: clauses.deadline_ms,
-        max_deliveries: clauses.deliveries,
-        max_unfinished: clauses.in_flight,
+        lock_ms: clauses.deadline_ms.flatten(),
+        max_deliveries: clauses.deliveries.flatten(),
+        max_unfinished: clauses.in_flight.flatten(),
         dead_letters: dead_letters
             .map(|name| dead_letter_topic(name, topic, permissions))
             .transpose()?,
@@ -136,14 +161,31 @@ async fn define(
 ) -> Result<CatalogCommand, ErrorKind> {
     check_group_name(group)?;
     let mut rules = rules(definition, topic, permissions)?;
-    rules.max_unfinished.get_or_insert(1);
-    // Refuse a topic that was declared since BEGIN. The group must refer to the topic's id, which is not final until
-    // COMMIT.
-    if broker.catalog().view().topic_by_uuid(topic.uuid).is_none() {
-        return Err(ErrorKind::InvalidGroup(
-            "declare the group after the COMMIT of its topic",
-        ));
+    rules.max_unfinished = definition.in_flight.unwrap_or(Some(1));
+    // Such a group could not be told from one that XGROUP CREATE has made.
+    if rules == QueueRules::default() {
+        let why = "all settings of the group are NONE; give it an ACK DEADLINE";
+        return Err(ErrorKind::InvalidValue(why.to_owned()));
     }
+    let mut queue = Box::new(Queue {
+        id: Default::default(),
+        topic: topic.id,
+        group: group.into(),
+        kind: QueueKind::Message { partition: None, rules },
+        starts: Vec::new(),
+        stream_start: None,
+        account: permissions.access.account(),
+    });
+    // Use the committed row. A topic or partition that was declared since BEGIN has no offsets to ask for.
+    let view = broker.catalog().view();
+    let Some(topic) = view.topic_by_uuid(topic.uuid) else {
+        if !view.has_queues_on_new_topics() {
+            let why = "until the store version is 4, a group can be declared only once its topic exists";
+            return Err(ErrorKind::InvalidGroup(why));
+        }
+        let topic = topic.uuid;
+        return Ok(CatalogCommand::DefineQueueOnNewTopic { topic, queue });
+    };
     let positions = retry_without_leader(broker, || async {
         Ok(broker.committed_offsets.of_reader(topic.database.into(), group).await?)
     });
@@ -151,21 +193,13 @@ async fn define(
     let oldest = retry_in_topic(broker, topic.id, || {
         find_offsets(broker, topic, all.clone(), OffsetQuery::Earliest)
     });
-    let mut starts: Vec<i64> = oldest.await?.into_iter().map(|offset| offset.0).collect();
+    queue.starts = oldest.await?.into_iter().map(|offset| offset.0).collect();
     for (id, position) in positions.await?.into_iter().filter(|(id, _)| id.topic == topic.id) {
-        if let Some(start) = starts.get_mut(id.index as usize) {
+        if let Some(start) = queue.starts.get_mut(id.index as usize) {
             *start = position.offset;
         }
     }
-    let define = CatalogCommand::DefineQueue(Box::new(Queue {
-        id: Default::default(),
-        topic: topic.id,
-        group: group.into(),
-        kind: QueueKind::Message { partition: None, rules },
-        starts,
-        stream_start: None,
-        account: permissions.access.account(),
-    }));
+    let define = CatalogCommand::DefineQueue(queue);
     if is_recreated_by_worker(permissions.state, topic, group) {
         permissions.may_message_group(Action::Delete, topic, group)?;
         let drop = CatalogCommand::drop_queues(permissions.state.message_queues(topic.id, group));
@@ -177,7 +211,7 @@ async fn define(
 /// Whether this message group was dropped, and a Redis worker has since recreated it with XGROUP CREATE. Workers run
 /// that command when their group is missing, and usually start the group at the end of the topic. Such a group would
 /// skip the older unprocessed messages, so DEFINE GROUP must replace it.
-fn is_recreated_by_worker(state: &CatalogState, topic: &Topic, group: &str) -> bool {
+pub(super) fn is_recreated_by_worker(state: &CatalogState, topic: &Topic, group: &str) -> bool {
     let mut queues = state.message_queues(topic.id, group).peekable();
     // DEFINE GROUP and ALTER GROUP always set at least one of the `QueueRules`, so only a group from XGROUP CREATE has
     // the default rules.

@@ -16,6 +16,7 @@ mod readers;
 mod reading;
 mod remote;
 mod reset;
+mod setup;
 mod users;
 
 use super::{Engine, Outcome, Scripts, Settings};

@@ -3,13 +3,14 @@
 use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::OBJECT_BYTES;
-use super::compaction::{describe, retention};
+use super::compaction::describe;
 use super::info::duration;
 use super::leader_retry::wait_for_leaders;
 use super::permissions::StatementPermissions;
 use super::queues::info_queues;
 use super::readers::{Readers, readers_of};
 use crate::MessagePosition;
+use crate::topic_clauses::retention;
 use auth::AccessTarget;
 use broker::{AccessError, Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
 use cluster::catalog::{CatalogState, Topic};

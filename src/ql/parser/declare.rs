@@ -34,26 +34,31 @@ impl Parser<'_> {
     pub(super) fn define_namespace(&mut self) -> Result<Declaration, Error> {
         let if_not_exists = self.if_not_exists()?;
         let name = self.name(ObjectKind::Namespace)?;
-        let mut settings = NamespaceSettings::default();
-        while self.clause(&mut settings.replication, "REPLICATION", Self::replication)?
-            || self.clause(&mut settings.acknowledge, "ACKNOWLEDGE", Self::acknowledge)?
-        {}
         Ok(Declaration::DefineNamespace {
             if_not_exists,
             name,
-            settings,
+            settings: self.namespace_settings()?,
         })
     }
 
     pub(super) fn alter_namespace(&mut self) -> Result<Declaration, Error> {
         let name = self.name(ObjectKind::Namespace)?;
-        let mut settings = NamespaceSettings::default();
-        match self.one_of(&["REPLICATION", "ACKNOWLEDGE", "DEFAULT"])? {
-            "DEFAULT" => return self.default_retention(Some(name)),
-            "REPLICATION" => settings.replication = Some(self.replication()?),
-            _ => settings.acknowledge = Some(self.acknowledge()?),
+        if self.eat("DEFAULT")? {
+            return self.default_retention(Some(name));
+        }
+        let settings = self.namespace_settings()?;
+        if settings == NamespaceSettings::default() {
+            return Err(self.unexpected("REPLICATION or ACKNOWLEDGE or DEFAULT"));
         }
         Ok(Declaration::AlterNamespace { name, settings })
+    }
+
+    fn namespace_settings(&mut self) -> Result<NamespaceSettings, Error> {
+        let mut settings = NamespaceSettings::default();
+        while self.clause(&mut settings.replication, "REPLICATION", Self::replication)?
+            || self.clause(&mut settings.acknowledge, "ACKNOWLEDGE", Self::acknowledge)?
+        {}
+        Ok(settings)
     }
 
     /// Parses what follows `DEFAULT` in `DEFAULT RETAIN ..`. Without a `namespace`, the default applies to the store.
@@ -63,10 +68,11 @@ impl Parser<'_> {
         Ok(Declaration::DefaultRetention { namespace, ms })
     }
 
-    fn replication(&mut self) -> Result<u8, Error> {
-        match self.one_of(&["NONE", "FACTOR"])? {
-            "NONE" => Ok(1),
-            _ => self.count(1, MAX_REPLICAS.into()),
+    fn replication(&mut self) -> Result<Option<u8>, Error> {
+        match self.one_of(&["NONE", "FACTOR", "DEFAULT"])? {
+            "NONE" => Ok(Some(1)),
+            "DEFAULT" => Ok(None),
+            _ => self.count(1, MAX_REPLICAS.into()).map(Some),
         }
     }
 

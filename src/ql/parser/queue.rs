@@ -28,13 +28,14 @@ impl Parser<'_> {
 
     fn queue_clauses(&mut self) -> Result<QueueClauses, Error> {
         let mut clauses = QueueClauses::default();
-        let deadline = |parser: &mut Self| parser.positive_ms("ACK DEADLINE");
-        let deliveries = |parser: &mut Self| parser.count(1, i32::MAX as u64);
-        let in_flight = |parser: &mut Self| parser.count(1, MAX_RECORDS as u64);
+        let deadline = |parser: &mut Self| parser.or_none(|parser| parser.positive_ms("ACK DEADLINE"));
+        let deliveries = |parser: &mut Self| parser.or_none(|parser| parser.count(1, i32::MAX as u64));
+        let in_flight = |parser: &mut Self| parser.or_none(|parser| parser.count(1, MAX_RECORDS as u64));
+        let dead_letters = |parser: &mut Self| parser.or_none(Self::topic);
         while self.clause(&mut clauses.deadline_ms, "ACK DEADLINE", deadline)?
             || self.clause(&mut clauses.deliveries, "DELIVERIES", deliveries)?
             || self.clause(&mut clauses.in_flight, "IN FLIGHT", in_flight)?
-            || self.clause(&mut clauses.dead_letters, "DEAD LETTER TO", Self::topic)?
+            || self.clause(&mut clauses.dead_letters, "DEAD LETTER TO", dead_letters)?
         {}
         Ok(clauses)
     }

@@ -6,121 +6,131 @@ use super::super::lexer::Token;
 use super::super::value::Value;
 use super::Parser;
 use super::literal::{MAX_INT, wrong};
-use cluster::catalog::{Cleanup, CleanupChange, CleanupPolicy, MAX_PARTITIONS, TopicChange, TopicSpec};
+use crate::topic_clauses::{CODECS, COMPRESSION, GZIP_LEVEL, ZSTD_LEVEL, new_topic, written};
+use cluster::catalog::{Cleanup, CleanupChange, CleanupPolicy, MAX_PARTITIONS, TopicChange};
+use std::ops::RangeInclusive;
 
 /// The largest size setting of a batch or a segment, in bytes. Kafka clients hold these sizes in a signed 32-bit
 /// integer.
 const MAX_SIZE_BYTES: u64 = i32::MAX as u64;
 
+/// The first words of the clauses.
+const CLAUSES: [&str; 12] = [
+    "PARTITIONS",
+    "RETAIN",
+    "MAX",
+    "COMPACT",
+    "MIN",
+    "TOMBSTONES",
+    "DIRTY",
+    "SEGMENT",
+    "APPEND",
+    "COMPRESSION",
+    "GZIP",
+    "ZSTD",
+];
+
 impl Parser<'_> {
     pub(super) fn define_topic(&mut self) -> Result<Declaration, Error> {
         let if_not_exists = self.if_not_exists()?;
         let name = self.topic()?;
-        let mut spec = TopicSpec {
-            partitions: 1,
-            ..TopicSpec::default()
-        };
-        let mut partitions = None;
-        let mut compact = None;
-        while self.clause(&mut partitions, "PARTITIONS", |parser| {
-            let count = parser.count(1, MAX_PARTITIONS.into())?;
-            let by = if parser.eat("BY")? { Some(parser.field()?) } else { None };
-            Ok((count, by))
-        })? || self.clause(&mut compact, "COMPACT", |_| Ok(()))?
-            || self.topic_setting(&mut spec)?
-        {}
-        if let Some((count, by)) = partitions {
-            spec.partitions = count;
-            spec.by = by;
+        let mut by = None;
+        let mut clauses = Vec::new();
+        while self.topic_clause(&mut clauses)? {
+            if let Some(TopicChange::Partitions(_)) = clauses.last() {
+                self.clause(&mut by, "BY", |parser| parser.or_none(Self::field))?;
+            }
         }
-        if compact.is_none() && !spec.cleanup.is_default() {
+        let cleanup = new_topic(&clauses).cleanup;
+        if !cleanup.policy.compacts() && !cleanup.is_default() {
             let message = "the topic has compaction settings, but is not compacted; add COMPACT";
             return Err(self.invalid(message));
         }
-        let has_retention = spec.retain_ms.or(spec.retain_bytes).is_some();
-        spec.cleanup.policy = CleanupPolicy::new(compact.is_some(), has_retention);
         Ok(Declaration::DefineTopic {
             if_not_exists,
             name,
-            spec,
+            by,
+            clauses,
         })
-    }
-
-    /// Parses one setting of a new topic. Returns false if the next token does not begin a setting.
-    fn topic_setting(&mut self, spec: &mut TopicSpec) -> Result<bool, Error> {
-        let cleanup = &mut spec.cleanup;
-        if self.eat("MAX")? {
-            match self.one_of(&["BYTES", "LAG"])? {
-                "BYTES" => self.once(&mut spec.max_bytes, "MAX BYTES", |parser| {
-                    parser.count(1, MAX_SIZE_BYTES)
-                }),
-                _ => self.once(&mut cleanup.max_lag_ms, "MAX LAG", |parser| {
-                    parser.positive_ms("MAX LAG")
-                }),
-            }
-        } else if self.eat("RETAIN")? {
-            if self.retains_bytes()? {
-                self.once(&mut spec.retain_bytes, "RETAIN BYTES", |parser| {
-                    parser.count(1, MAX_INT)
-                })
-            } else {
-                self.once(&mut spec.retain_ms, "RETAIN", |parser| parser.positive_ms("RETAIN"))
-            }
-        } else if self.eat("SEGMENT")? {
-            if self.eat("BYTES")? {
-                self.once(&mut cleanup.segment_bytes, "SEGMENT BYTES", Self::segment_bytes)
-            } else {
-                self.once(&mut cleanup.segment_ms, "SEGMENT", |parser| {
-                    parser.positive_ms("SEGMENT")
-                })
-            }
-        } else {
-            Ok(self.clause(&mut cleanup.min_lag_ms, "MIN LAG", Self::ms)?
-                || self.clause(&mut cleanup.tombstone_ms, "TOMBSTONES", Self::ms)?
-                || self.clause(&mut cleanup.min_dirty_ratio, "DIRTY RATIO", Self::ratio)?)
-        }
     }
 
     pub(super) fn alter_topic(&mut self) -> Result<Declaration, Error> {
         let name = self.topic()?;
-        let clauses = [
-            "PARTITIONS",
-            "RETAIN",
-            "MAX",
-            "COMPACT",
-            "MIN",
-            "TOMBSTONES",
-            "DIRTY",
-            "SEGMENT",
-        ];
-        let change = match self.one_of(&clauses)? {
+        let mut clauses = Vec::new();
+        while self.topic_clause(&mut clauses)? {}
+        if clauses.is_empty() {
+            return Err(self.unexpected(&CLAUSES.join(" or ")));
+        }
+        Ok(Declaration::AlterTopic { name, clauses })
+    }
+
+    /// Parses one clause into `clauses`. Returns false if the next token does not begin a clause.
+    fn topic_clause(&mut self, clauses: &mut Vec<TopicChange>) -> Result<bool, Error> {
+        for keyword in CLAUSES {
+            if self.eat(keyword)? {
+                let clause = self.topic_change(keyword)?;
+                let (name, _) = written(&clause);
+                if clauses.iter().any(|other| written(other).0 == name) {
+                    return Err(ErrorKind::DuplicateClause(name).at(self.last));
+                }
+                clauses.push(clause);
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Parses the rest of the clause whose first word is `keyword`.
+    fn topic_change(&mut self, keyword: &str) -> Result<TopicChange, Error> {
+        Ok(match keyword {
             "PARTITIONS" => TopicChange::Partitions(self.count(1, MAX_PARTITIONS.into())?),
             "RETAIN" if self.retains_bytes()? => {
                 TopicChange::RetainBytes(self.or_none(|parser| parser.count(1, MAX_INT))?)
             }
             "RETAIN" => TopicChange::RetainMs(self.or_none(|parser| parser.positive_ms("RETAIN"))?),
-            "MAX" => match self.one_of(&["BYTES", "LAG"])? {
+            "MAX" => match self.one_of(&["BYTES", "LAG", "AHEAD", "BEHIND"])? {
                 "BYTES" => TopicChange::MaxBytes(self.or_none(|parser| parser.count(1, MAX_SIZE_BYTES))?),
+                "AHEAD" => TopicChange::MaxAheadMs(self.or_none(Self::ms)?),
+                "BEHIND" => TopicChange::MaxBehindMs(self.or_none(Self::ms)?),
                 _ => {
                     let lag = self.or_none(|parser| parser.positive_ms("MAX LAG"))?;
                     TopicChange::Cleanup(CleanupChange::MaxLagMs(lag))
                 }
             },
+            "MIN" => match self.one_of(&["LAG", "REPLICAS"])? {
+                "LAG" => TopicChange::Cleanup(CleanupChange::MinLagMs(self.or_none(Self::ms)?)),
+                _ => TopicChange::MinInSync(self.or_none(|parser| parser.count(1, u8::MAX.into()))?),
+            },
+            "APPEND" => {
+                self.expect("TIME")?;
+                TopicChange::LogAppendTime(!self.eat("NONE")?)
+            }
+            "COMPRESSION" => {
+                let codec = self.or_none(|parser| parser.one_of(&CODECS))?;
+                TopicChange::KafkaConfig(COMPRESSION.to_owned(), codec.map(str::to_owned))
+            }
+            "GZIP" => self.level(GZIP_LEVEL, 1..=9)?,
+            "ZSTD" => self.level(ZSTD_LEVEL, -131_072..=22)?,
             keyword => TopicChange::Cleanup(self.cleanup_change(keyword)?),
-        };
-        Ok(Declaration::AlterTopic { name, change })
+        })
     }
 
-    /// Parses the rest of a clause about compaction or segments, such as `MIN LAG`. `keyword` is the clause's first
+    /// Parses `LEVEL n` as a value of the Kafka config `key`.
+    fn level(&mut self, key: &str, levels: RangeInclusive<i64>) -> Result<TopicChange, Error> {
+        self.expect("LEVEL")?;
+        let level = self.or_none(|parser| match parser.spanned()? {
+            (Value::Int(level), _) if levels.contains(&level) => Ok(level.to_string()),
+            _ => Err(parser.invalid(format!("give a level from {} to {}", levels.start(), levels.end()))),
+        })?;
+        Ok(TopicChange::KafkaConfig(key.to_owned(), level))
+    }
+
+    /// Parses the rest of a clause about compaction or segments, such as `DIRTY RATIO`. `keyword` is the clause's first
     /// word.
     fn cleanup_change(&mut self, keyword: &str) -> Result<CleanupChange, Error> {
         Ok(match keyword {
             "COMPACT" if self.eat("NONE")? => CleanupChange::Policy(CleanupPolicy::Delete),
             "COMPACT" => CleanupChange::Policy(CleanupPolicy::Compact),
-            "MIN" => {
-                self.expect("LAG")?;
-                CleanupChange::MinLagMs(self.or_none(Self::ms)?)
-            }
             "TOMBSTONES" => CleanupChange::TombstoneMs(self.or_none(Self::ms)?),
             "DIRTY" => {
                 self.expect("RATIO")?;

@@ -28,13 +28,16 @@ impl Parser<'_> {
         let scope = self.scope()?;
         self.expect("ROLE")?;
         let role = self.user_role()?;
-        let credential = match self.one_of(&["PASSWORD", "PASSHASH", "SUBJECT"])? {
-            "PASSWORD" => Some(Credential::Password(self.password()?)),
-            "PASSHASH" => Some(Credential::Hash(SecretText::new(self.string()?))),
-            _ => None,
+        let credential = if self.eat("PASSHASH")? {
+            Some(Credential::Hash(SecretText::new(self.string()?)))
+        } else {
+            self.eat("PASSWORD")?.then(|| self.credential()).transpose()?
         };
-        let has_subject = credential.is_none() || self.eat("SUBJECT")?;
-        let subject = has_subject.then(|| self.string()).transpose()?;
+        let mut subject = None;
+        self.clause(&mut subject, "SUBJECT", |parser| parser.or_none(Self::string))?;
+        if credential.is_none() && subject.is_none() && !self.is_in_setup {
+            return Err(self.unexpected("PASSWORD or PASSHASH or SUBJECT"));
+        }
         Ok(Administration::DefineUser {
             if_not_exists,
             name,
@@ -43,6 +46,19 @@ impl Parser<'_> {
             credential,
             subject,
         })
+    }
+
+    /// Parses what follows `PASSWORD` in DEFINE USER.
+    fn credential(&mut self) -> Result<Credential, Error> {
+        if let Token::Parameter(name) = self.peek()?.0
+            && self.is_in_setup
+            && !self.parameters.contains_key(name)
+        {
+            self.next()?;
+            return Ok(Credential::Unbound(name.to_owned()));
+        }
+        let password = self.or_none(Self::password)?;
+        Ok(password.map_or(Credential::NoPassword, Credential::Password))
     }
 
     fn scope(&mut self) -> Result<ScopeName, Error> {

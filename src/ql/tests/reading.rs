@@ -52,7 +52,7 @@ fn statements_print_in_their_full_form() {
         ),
         (
             "DEFINE TOPIC orders max bytes 1048576 RETAIN 7d PARTITIONS 3 BY customer retain bytes 1000",
-            "DEFINE TOPIC orders PARTITIONS 3 BY customer RETAIN 168h RETAIN BYTES 1000 MAX BYTES 1048576",
+            "DEFINE TOPIC orders MAX BYTES 1048576 RETAIN 168h PARTITIONS 3 BY customer RETAIN BYTES 1000",
         ),
         ("DEFINE TOPIC t PARTITIONS 12", "DEFINE TOPIC t PARTITIONS 12"),
         ("ALTER TOPIC orders RETAIN NONE", "ALTER TOPIC orders RETAIN NONE"),
@@ -120,6 +120,11 @@ fn statements_print_in_their_full_form() {
             "RESET GROUP 'billing' ON t PARTITION 3 TO POSITION 0",
         ),
         ("info for topics", "INFO FOR TOPICS"),
+        ("plan prune", "PLAN PRUNE"),
+        (
+            "apply 'id' prune drop 'a','b'; define user u role none password $p",
+            "APPLY 'id' PRUNE DROP 'a', 'b'; DEFINE USER u ROLE none PASSWORD $p",
+        ),
         ("info for queues", "INFO FOR QUEUES"),
         (
             "define group 'g' on topic t in flight 9 dead letter to u deliveries 3 ack deadline 90s",

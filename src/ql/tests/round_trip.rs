@@ -6,13 +6,15 @@ use super::super::json::Document;
 use super::super::value::Object;
 use super::super::*;
 use crate::MessagePosition;
+use crate::topic_clauses::{new_topic, written};
 use cluster::catalog::{
     Acknowledge, Cleanup, CleanupChange, CleanupPolicy, MAX_PARTITIONS, MAX_REPLICAS, MemberChange, MemberSpec,
-    Operation, Role, Roles, ScopeName, TopicChange, TopicSpec,
+    Operation, Role, Roles, ScopeName, TopicChange,
 };
 use proptest::collection::{btree_map, vec};
 use proptest::option::of;
 use proptest::prelude::*;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use storage::ids::NodeId;
 
@@ -89,7 +91,7 @@ fn secret() -> SecretText {
 }
 
 fn declaration() -> impl Strategy<Value = Statement> {
-    let replication = (1..=MAX_REPLICAS).prop_map(Some);
+    let replication = of(1..=MAX_REPLICAS).prop_map(Some);
     let level = prop_oneof![Just(Acknowledge::Leader), Just(Acknowledge::Majority)].prop_map(Some);
     let settings = |replication, acknowledge| NamespaceSettings {
         replication,
@@ -102,16 +104,6 @@ fn declaration() -> impl Strategy<Value = Statement> {
         level.prop_map(move |level| settings(None, level)),
     ];
     let retain = (1u64..=u64::MAX / 1_000_000).boxed();
-    let partitions = (1..=MAX_PARTITIONS, prop_oneof![name(), text()]);
-    let spec = (of(partitions), of(retain.clone()), of(count()), of(1..=i32::MAX as u32));
-    let spec = spec.prop_map(|(partitions, retain_ms, retain_bytes, max_bytes)| TopicSpec {
-        partitions: partitions.as_ref().map_or(1, |(count, _)| *count),
-        by: partitions.map(|(_, by)| by),
-        retain_ms,
-        retain_bytes,
-        max_bytes,
-        ..TopicSpec::default()
-    });
     let setting = prop_oneof![
         of(0.0..=1.0).prop_map(CleanupChange::MinDirtyRatio),
         of(0..1_000_000u64).prop_map(CleanupChange::MinLagMs),
@@ -121,13 +113,6 @@ fn declaration() -> impl Strategy<Value = Statement> {
         of(u64::from(Cleanup::MIN_SEGMENT_BYTES)..1 << 31).prop_map(CleanupChange::SegmentBytes),
     ]
     .boxed();
-    let spec = (spec, of(vec(setting.clone(), 0..8))).prop_map(|(mut spec, settings)| {
-        spec.cleanup.policy = CleanupPolicy::new(settings.is_some(), spec.retain_ms.or(spec.retain_bytes).is_some());
-        for setting in settings.into_iter().flatten() {
-            spec.cleanup.apply(setting);
-        }
-        spec
-    });
     let policy = any::<bool>().prop_map(|compacts| CleanupChange::Policy(CleanupPolicy::new(compacts, false)));
     let change = prop_oneof![
         setting.prop_map(TopicChange::Cleanup),
@@ -136,7 +121,23 @@ fn declaration() -> impl Strategy<Value = Statement> {
         of(retain).prop_map(TopicChange::RetainMs),
         of(count()).prop_map(TopicChange::RetainBytes),
         of(1..=i32::MAX as u32).prop_map(TopicChange::MaxBytes),
+        any::<bool>().prop_map(TopicChange::LogAppendTime),
+        of(0..1_000_000u64).prop_map(TopicChange::MaxAheadMs),
+        of(0..1_000_000u64).prop_map(TopicChange::MaxBehindMs),
+        of(1..=u8::MAX).prop_map(TopicChange::MinInSync),
     ];
+    let clauses = vec(change, 1..6).prop_map(|all| {
+        let by_keywords = BTreeMap::from_iter(all.into_iter().map(|clause| (written(&clause).0, clause)));
+        Vec::from_iter(by_keywords.into_values())
+    });
+    let clauses = clauses.boxed();
+    let of_new_topic = clauses
+        .clone()
+        .prop_filter("compaction settings need COMPACT", |clauses| {
+            let cleanup = new_topic(clauses).cleanup;
+            cleanup.policy.compacts() || cleanup.is_default()
+        });
+    let by = of(of(prop_oneof![name(), text()]));
     let declaration = prop_oneof![
         (any::<bool>(), name(), some).prop_map(|(if_not_exists, name, settings)| Declaration::DefineNamespace {
             if_not_exists,
@@ -145,12 +146,19 @@ fn declaration() -> impl Strategy<Value = Statement> {
         }),
         (name(), one).prop_map(|(name, settings)| Declaration::AlterNamespace { name, settings }),
         (any::<bool>(), name()).prop_map(|(if_not_exists, name)| Declaration::DefineDatabase { if_not_exists, name }),
-        (any::<bool>(), topic(), spec).prop_map(|(if_not_exists, name, spec)| Declaration::DefineTopic {
-            if_not_exists,
-            name,
-            spec,
+        (any::<bool>(), topic(), by, of_new_topic).prop_map(|(if_not_exists, name, by, clauses)| {
+            Declaration::DefineTopic {
+                if_not_exists,
+                name,
+                by: by.filter(|_| {
+                    clauses
+                        .iter()
+                        .any(|clause| matches!(clause, TopicChange::Partitions(_)))
+                }),
+                clauses,
+            }
         }),
-        (topic(), change).prop_map(|(name, change)| Declaration::AlterTopic { name, change }),
+        (topic(), clauses).prop_map(|(name, clauses)| Declaration::AlterTopic { name, clauses }),
         name().prop_map(Declaration::DropNamespace),
         name().prop_map(Declaration::DropDatabase),
         topic().prop_map(Declaration::DropTopic),
@@ -360,8 +368,12 @@ fn administration() -> impl Strategy<Value = Statement> {
         name().prop_map(ScopeName::Namespace),
         (name(), name()).prop_map(|(namespace, name)| ScopeName::Database { namespace, name }),
     ];
-    let credential = prop_oneof![Just(Credential::Password(secret())), Just(Credential::Hash(secret()))];
-    let credentials = (of(credential), of(text())).prop_filter("one is needed", |both| *both != (None, None));
+    let credential = prop_oneof![
+        Just(Credential::Password(secret())),
+        Just(Credential::Hash(secret())),
+        Just(Credential::NoPassword)
+    ];
+    let credentials = (of(credential), of(of(text()))).prop_filter("one is needed", |both| *both != (None, None));
     let operations = vec(
         proptest::sample::select(Vec::from_iter((0..20).filter_map(Operation::from_repr))),
         1..4,

@@ -54,8 +54,8 @@ async fn a_topic_is_altered_one_thing_at_a_time() {
     );
     store.text("CREATE orders = {}").await;
     assert_eq!(
-        store.refusal("ALTER TOPIC orders PARTITIONS 4").await,
-        "4 partitions: the count can only grow, and the topic has 4"
+        store.refusal("ALTER TOPIC orders PARTITIONS 3").await,
+        "3 partitions: the count can only grow, and the topic has 4"
     );
 }
 

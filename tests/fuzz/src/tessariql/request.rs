@@ -85,15 +85,15 @@ fn large_parameters(script: &str) -> Parameters {
 }
 
 fn is_small(statements: &[LocatedStatement]) -> bool {
-    let partitions = |located: &LocatedStatement| match &located.statement {
-        Statement::Declare(Declaration::DefineTopic { spec, .. }) => spec.partitions,
-        Statement::Declare(Declaration::AlterTopic {
-            change: TopicChange::Partitions(count),
-            ..
-        }) => *count,
-        _ => 0,
+    let has_few_partitions = |located: &LocatedStatement| match &located.statement {
+        Statement::Declare(Declaration::DefineTopic { clauses, .. } | Declaration::AlterTopic { clauses, .. }) => {
+            let is_large = |clause: &TopicChange| matches!(clause, TopicChange::Partitions(n) if *n > MAX_PARTITIONS);
+            !clauses.iter().any(is_large)
+        }
+        Statement::Setup(setup) => setup.statements.is_empty() || is_small(&setup.statements),
+        _ => true,
     };
-    (1..=MAX_STATEMENTS).contains(&statements.len()) && statements.iter().all(|one| partitions(one) <= MAX_PARTITIONS)
+    (1..=MAX_STATEMENTS).contains(&statements.len()) && statements.iter().all(has_few_partitions)
 }
 
 fn execute(script: Bytes, parameters: Parameters) {

@@ -40,6 +40,7 @@ rw- READ FROM t FOR CONSUMER 'workers'
 --- INFO FOR HISTORY
 --- INFO FOR DIAGNOSTICS
 --- INFO FOR QUOTAS
+--- INFO FOR SETUP
 --- INFO FOR BACKUP
 --- INFO FOR USERS
 --- INFO FOR USER root
@@ -59,6 +60,8 @@ rwa TRIM TOPIC t TO LATEST
 --a DROP DATABASE d
 --a BEGIN; DEFINE TOPIC u; COMMIT
 --- BEGIN; DEFINE TOPIC v; CANCEL
+--- PLAN; DEFINE TOPIC u RETAIN 2d
+--a APPLY 'PLANID'; DEFINE TOPIC u RETAIN 2d
 --a ALTER TOPIC u RETAIN 1d
 --a ALTER TOPIC u COMPACT
 --a DEFINE USER ada ROLE none PASSWORD 'correct horse'
@@ -151,6 +154,7 @@ fn every_statement_is_charged_and_audited_as_listed() {
         store.metric(&series)
     };
     let mut faults = Vec::new();
+    let mut plan_id = String::new();
     for (n, (expected, script)) in statements().enumerate() {
         let mut user = "debtor".to_owned();
         if !expected.starts_with("--") {
@@ -160,7 +164,9 @@ fn every_statement_is_charged_and_audited_as_listed() {
         let lines = store.changes_of(&user).len();
         let (read, written) = (throttled("read"), throttled("write"));
         let script = format!("USE NAMESPACE shop DATABASE db; {}", script.replace("THIS", &node_id));
-        let (status, body) = store.try_as(&user, &script);
+        let (status, body) = store.try_as(&user, &script.replace("PLANID", &plan_id));
+        let id = body.split_once(" id: '").and_then(|(_, rest)| rest.split('\'').next());
+        plan_id = id.unwrap_or_default().to_owned();
         let seen = format!(
             "{}{}{}",
             if throttled("read") > read { "r" } else { "-" },
