@@ -66,6 +66,10 @@ impl ApplyArgs {
             _ => text_file::read(&self.file),
         };
         let setup = setup.map_err(|error| unreadable(&self.file, &error))?;
+        // A failed export leaves such a file, and every store would match it.
+        if source_words(&setup).is_empty() {
+            return Err(unreadable(&self.file, &"the file has no statement"));
+        }
         shell.parameters = Arc::new(self.passwords(&setup)?);
         shell.contact()?;
         let plan = self.send(&shell, None, &setup)?;

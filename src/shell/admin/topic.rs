@@ -185,10 +185,6 @@ fn create(admin: &Admin, arguments: &CreateArgs) -> Result<AdminResult, StoreErr
     }
     let topic = admin.shell.resolve_topic(&arguments.topic)?;
     let mut clauses = arguments.settings.clauses();
-    if clauses.iter().any(|clause| clause.ends_with(" NONE")) {
-        let why = "a new topic takes no value none: leave the flag out, and remove a default with `topic alter`";
-        return Err(StoreError::Failed(why.into()));
-    }
     if let Some(field) = &arguments.by {
         clauses.insert(0, format!("BY {}", Value::from(field.as_str())));
     }

@@ -58,6 +58,8 @@ fn a_changed_file_changes_the_store_and_a_deletion_needs_consent() {
     assert_ends(apply("", &format!("{topic} 2h")), 0, "RETAIN 2h;  -- was RETAIN 1h\n");
     assert_ends(apply("--dry-run", &format!("{topic} 2h")), 0, "The store matches");
 
+    assert_ends(apply("--dry-run", "-- Nothing\n"), 2, "has no statement");
+
     let shorter = format!("DEFINE TOPIC other;\n{topic} 1m");
     assert_ends(apply("", &shorter), 1, "DELETES DATA");
     assert_ends(apply("--dry-run --yes", &shorter), DIFFERS, "differs by 2 changes");
@@ -77,7 +79,17 @@ fn a_changed_file_changes_the_store_and_a_deletion_needs_consent() {
         assert_ends(apply("", &format!("-- é\nDEFINE TOPIC t;\n{fault};")), 1, message);
     }
 
-    node.script("CREATE other = {}");
+    node.script("ALTER STORE DEFAULT RETAIN 1h; CREATE other = {}");
+    assert_ends(
+        command(&node, directory.path(), "topic create kept --retain none", &[]),
+        0,
+        "created",
+    );
+    let (_, export) = command(&node, directory.path(), "export", &[]);
+    assert!(
+        export.contains("kept PARTITIONS 1 BY NONE\n    RETAIN NONE"),
+        "{export}"
+    );
     let pruned = format!("DEFINE NAMESPACE main; DEFINE DATABASE main; {topic} 1m");
     assert_ends(apply("--prune --yes", &pruned), 0, "add --drop main.main.other");
     assert_ends(apply("--prune --drop main.main.other", &pruned), 1, "add --yes");
