@@ -72,40 +72,34 @@ struct Plan {
     unbound: Vec<Value>,
 }
 
-impl Plan {
-    /// Notes what `statement` defines. Its changes must be pending already.
-    fn define(&mut self, statement: Statement, permissions: &StatementPermissions<'_>) -> Result<(), ErrorKind> {
+impl Defined {
+    /// What `statement` defines. Fails if that needs an id which the pending catalog lacks.
+    fn by(statement: &Statement, permissions: &StatementPermissions<'_>) -> Result<Option<Self>, ErrorKind> {
         let topic_id = |name| {
             let (namespace, database) = permissions.database_of(name)?;
             let topic = permissions.state.topic(&namespace.name, &database.name, &name.name);
             topic.map(|topic| topic.id).ok_or(ErrorKind::TopicDropped)
         };
-        let defined = match &statement {
+        Ok(Some(match statement {
             Statement::Declare(Declaration::DefineNamespace { name, .. }) => {
-                Defined::Namespace(permissions.namespace(name)?.id)
+                Self::Namespace(permissions.namespace(name)?.id)
             }
             Statement::Declare(Declaration::DefaultRetention { namespace, .. }) => {
-                Defined::DefaultRetention(namespace.clone())
+                Self::DefaultRetention(namespace.clone())
             }
             Statement::Declare(Declaration::DefineDatabase { name, .. }) => {
-                Defined::Database(permissions.database(permissions.selected_namespace()?, name)?.id)
+                Self::Database(permissions.database(permissions.selected_namespace()?, name)?.id)
             }
-            Statement::Declare(Declaration::DefineTopic { name, .. }) => Defined::Topic(topic_id(name)?),
-            Statement::Queue(queue) => Defined::Queue(topic_id(&queue.topic)?, queue.group.clone()),
-            Statement::Administer(Administration::DefineUser { name, .. }) => {
-                self.grants.entry(name.clone()).or_default();
-                Defined::User(name.clone())
-            }
-            Statement::Administer(Administration::AlterQuota { entity, .. }) => Defined::Quota(entity.clone()),
-            _ => return Ok(()),
-        };
-        if !self.defined.insert(defined) {
-            let why = "the setup has defined this already; keep only one of the statements";
-            return Err(ErrorKind::InvalidValue(why.to_owned()));
-        }
-        Ok(())
+            Statement::Declare(Declaration::DefineTopic { name, .. }) => Self::Topic(topic_id(name)?),
+            Statement::Queue(queue) => Self::Queue(topic_id(&queue.topic)?, queue.group.clone()),
+            Statement::Administer(Administration::DefineUser { name, .. }) => Self::User(name.clone()),
+            Statement::Administer(Administration::AlterQuota { entity, .. }) => Self::Quota(entity.clone()),
+            _ => return Ok(None),
+        }))
     }
+}
 
+impl Plan {
     /// A checksum of the changes. APPLY compares it, so that it does only what its caller has seen.
     fn id(&self) -> String {
         let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
@@ -155,6 +149,12 @@ impl ScriptRun<'_> {
     async fn plan_statement(&mut self, statement: Statement, plan: &mut Plan) -> Result<(), ErrorKind> {
         let view = self.engine.broker.catalog().view();
         let permissions = self.pending_permissions(&view)?;
+        if let Ok(Some(defined)) = Defined::by(&statement, &permissions)
+            && plan.defined.contains(&defined)
+        {
+            let why = "the setup has defined this already; keep only one of the statements";
+            return Err(ErrorKind::InvalidValue(why.to_owned()));
+        }
         let changes = match &statement {
             Statement::Use { .. } => return self.run_atomic(statement).boxed().await.map(drop),
             Statement::Administer(Administration::Grant(grant)) => {
@@ -170,7 +170,12 @@ impl ScriptRun<'_> {
             _ => Vec::from_iter(changes::of(statement.clone(), &permissions)?),
         };
         self.stage(changes, plan).await?;
-        plan.define(statement, &self.pending_permissions(&view)?)
+        let defined = Defined::by(&statement, &self.pending_permissions(&view)?)?;
+        if let Some(Defined::User(name)) = &defined {
+            plan.grants.entry(name.clone()).or_default();
+        }
+        plan.defined.extend(defined);
+        Ok(())
     }
 
     /// Runs the statements of `changes` in the open block, and adds them to the plan.
