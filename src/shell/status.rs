@@ -8,8 +8,7 @@ use super::table::Row;
 use super::text::{bytes, shown};
 use super::{ReportFormat, Shell, StoreError, response};
 use ql::Value;
-use std::fmt::Write;
-use std::io::Write as _;
+use std::io::Write;
 use std::time::Duration;
 use terminal::{errln, escape};
 
@@ -107,6 +106,10 @@ impl Shell {
             _ => String::new(),
         };
         let mut out = format!("{}: {state}{slow}\n\n", escape(&self.store.name()));
+        for problem in problems {
+            let part = |name| escape(&text(problem, name)).into_owned();
+            out += &format!("{}: {}\n  {}\n\n", part("severity"), part("what"), part("advice"));
+        }
         if !members.is_empty() {
             self.view.layout().rows(&mut out, &members);
             out += &reassignments(node.field("moves"));
@@ -127,12 +130,6 @@ impl Shell {
             out += &format!("not fully checked: {}\n", escape(&text(health, "not_checked")));
         }
         out += &load::tables(load, self.view.layout());
-        for problem in problems {
-            let part = |name| escape(&text(problem, name)).into_owned();
-            // Writing to a string cannot fail.
-            let _ = writeln!(out, "\n{}: {}", part("severity"), part("what"));
-            let _ = writeln!(out, "  {}", part("advice"));
-        }
         out += &load::bottlenecks(load);
         let parts = [
             ("state", health.field("state")),

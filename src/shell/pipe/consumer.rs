@@ -81,8 +81,8 @@ struct BatchRow {
     partition: u32,
     from: i64,
     /// The first offset that the partition has had since its range was last given up.
-    #[serde(default)]
-    first: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    first: Option<i64>,
     /// The number of a part of the response.
     batches: usize,
 }
@@ -357,8 +357,8 @@ impl<'c> Consumer<'c> {
         let partition = row.partition;
         let cursor = self.cursors.get_mut(&partition).ok_or_else(malformed)?;
         self.has_uncommitted = true;
-        if row.first <= cursor.end {
-            cursor.next = cursor.next.max(row.first);
+        if let Some(first) = row.first.filter(|first| *first <= cursor.end) {
+            cursor.next = cursor.next.max(first);
         }
         let from = row.from.min(cursor.end);
         if from > cursor.next {
