@@ -46,6 +46,7 @@ fn topic() -> proto::Topic {
         kafka_configs: [("retention.ms".into(), "6".into())].into(),
         created_ms: 17,
         store_version: 4,
+        gap_steps: 18,
     }
 }
 
