@@ -99,7 +99,8 @@ impl Deleter {
     pub async fn give_up_command(&self, ranges: &BTreeSet<RangeId>) -> Result<CatalogCommand, CatalogError> {
         let catalog = self.catalog.view();
         if catalog.store_version() < GAPS_VERSION {
-            let why = "GIVE UP RANGE needs store version 4. Upgrade or drop all members, and release the version";
+            let why = "GIVE UP RANGE needs store version 4. Upgrade all members, and release the version. Drop those \
+                       that are down or have no data with DROP REPLICA, and declare them again afterwards";
             return Err(CatalogError::InvalidValue(why.into()));
         }
         let remaining = Vec::from_iter(ranges.iter().copied().filter(|range| !catalog.was_given_up(*range)));

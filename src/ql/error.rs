@@ -50,6 +50,9 @@ pub enum ErrorKind {
     /// An invalid literal, or a value of the wrong type or out of range.
     #[error("{0}")]
     InvalidValue(String),
+    /// With plain names: the database of a full name does not exist, and the name may be a plain one with dots.
+    #[error("{0}")]
+    UnknownOrDotted(String),
     #[error("the clause {0} is given twice")]
     DuplicateClause(&'static str),
     #[error("the field {0} is given twice")]

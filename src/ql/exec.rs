@@ -180,7 +180,9 @@ impl Scripts for Engine {
                 }
                 let contract = Contract::of(&located.statement);
                 match run.run(located.statement).boxed().await {
-                    Err(ErrorKind::Unknown { .. } | ErrorKind::NoSuchGroup(_)) if located.if_exists => {
+                    Err(ErrorKind::Unknown { .. } | ErrorKind::UnknownOrDotted(_) | ErrorKind::NoSuchGroup(_))
+                        if located.if_exists =>
+                    {
                         outcomes.push(Outcome::Done);
                         if run.group.is_none() {
                             settled = outcomes.len();

@@ -5,16 +5,17 @@ use crate::ast::{Read, ResetTarget, TrimTopic};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// The position at which the script's reads have ended, by topic and partition. The partition `None` stands for those
-/// that no read has covered.
+/// The position at which the script's reads have ended, by topic, by whether they were lookups, and by partition. The
+/// partition `None` stands for those that no such read has covered.
 #[derive(Debug, Default)]
-pub struct Exports(BTreeMap<(Uuid, Option<u32>), MessagePosition>);
+pub struct Exports(BTreeMap<(Uuid, bool, Option<u32>), MessagePosition>);
 
 /// The part of a READ that [`Exports`] needs.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadScope {
     partition: Option<u32>,
-    /// A read with LAST or WHERE passes over messages, so it does not extend an earlier export.
+    /// A read with LAST or WHERE passes over messages, so it counts only if the script has no other read of its
+    /// topic.
     is_lookup: bool,
 }
 
@@ -30,10 +31,10 @@ impl From<&Read> for ReadScope {
 impl Exports {
     /// Adds a read that has ended at the positions `next`, one for each partition.
     pub fn add(&mut self, topic: Uuid, read: ReadScope, next: &[MessagePosition]) {
-        self.0.entry((topic, None)).or_default();
+        self.0.entry((topic, read.is_lookup, None)).or_default();
         for (index, position) in (0..).zip(next) {
             if read.partition.is_none_or(|only| only == index) {
-                let end = self.0.entry((topic, Some(index))).or_insert(*position);
+                let end = self.0.entry((topic, read.is_lookup, Some(index))).or_insert(*position);
                 if !read.is_lookup {
                     end.0 = end.0.max(position.0);
                 }
@@ -43,8 +44,12 @@ impl Exports {
 
     /// The last position that a TRIM may delete. `None` if the script has not read the topic.
     pub fn end(&self, topic: Uuid, partition: u32) -> Option<MessagePosition> {
-        let end = self.0.get(&(topic, Some(partition)));
-        end.or_else(|| self.0.get(&(topic, None))).copied()
+        let end = |is_lookup| {
+            [Some(partition), None]
+                .into_iter()
+                .find_map(|at| self.0.get(&(topic, is_lookup, at)))
+        };
+        end(false).or_else(|| end(true)).copied()
     }
 }
 

@@ -178,7 +178,7 @@ pub(crate) async fn xinfo(call: &RespCall<'_>, command: &Command) -> Result<Repl
         ("last-generated-id", last_id.into()),
         // `max-deleted-entry-id` is always `0-0`: in Redis only XDEL changes it, and XDEL is not supported here.
         ("max-deleted-entry-id", id::MIN.into()),
-        ("entries-added", Reply::Int(end.0)),
+        ("entries-added", Reply::Int(end - now.behind_gap(Offset(0)))),
         ("recorded-first-entry-id", first.first_id.unwrap_or(id::MIN).into()),
         // Redis's idempotent XADD is not supported.
         ("idmp-duration", Reply::Int(0)),

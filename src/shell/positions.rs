@@ -68,7 +68,14 @@ pub(super) struct Printed {
 impl Printed {
     pub(super) fn add(&mut self, line: &str) {
         self.is_partial |= line.starts_with(response::UNFINISHED);
-        if let Some((partition, position, _)) = response::split_message(line) {
+        // Other workers may hold the messages before those that a queue delivers.
+        let is_job = |fields: &str| {
+            fields
+                .split("position: ")
+                .next()
+                .is_some_and(|head| head.contains("deliveries: "))
+        };
+        if let Some((partition, position, _)) = response::split_message(line).filter(|(.., fields)| !is_job(fields)) {
             let highest = self.positions.entry(partition).or_default();
             *highest = position.max(*highest);
             self.count += 1;

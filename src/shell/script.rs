@@ -10,6 +10,9 @@ use super::{ScriptTarget, Shell, StoreError, response};
 use ql::ast::{LocatedStatement, ResetTarget, Statement, TrimTopic};
 use ql::{ErrorDetails, Exports, MessagePosition, Span, Value};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
 use uuid::Uuid;
 
 fn is_read(located: &LocatedStatement) -> bool {
@@ -138,6 +141,8 @@ impl Shell {
                         && let Some((then, topic, id)) = exported.get(&trim.topic.name) =>
                 {
                     let id = (*then == selected && *topic == trim.topic).then_some(*id);
+                    output.flush()?;
+                    sync_output().map_err(|error| StoreError::Unusable(format!("can't save the results: {error}")))?;
                     let rows = trim_exported(trim, id, &exports, |statements| ask(self, statements))?;
                     output.show(&rows.to_string())?;
                 }
@@ -182,6 +187,16 @@ impl Shell {
         let response = self.within_quota(request).map_err(|error| error.edited(locate))?;
         self.selected.follow(source, &self.parameters);
         Ok(response)
+    }
+}
+
+/// Makes the standard output durable, if it is a file.
+fn sync_output() -> io::Result<()> {
+    let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    if output.metadata()?.is_file() {
+        output.sync_data()
+    } else {
+        Ok(())
     }
 }
 

@@ -30,7 +30,7 @@ pub struct ApplyArgs {
     #[arg(long)]
     prune: bool,
 
-    /// Let --prune drop this topic although it has had records. Give its full name. Can be repeated.
+    /// Let --prune drop this topic although applications use it. Give its full name. Can be repeated.
     #[arg(long = "drop", value_name = "TOPIC", requires = "prune")]
     dropped_topics: Vec<String>,
 
@@ -48,7 +48,13 @@ impl Shell {
     /// Prints the store's declarations. Returns the exit status.
     pub fn export(&self) -> u8 {
         exit_status(self.contact().and_then(|()| {
-            let setup = self.info("INFO FOR SETUP").map_err(StoreError::without_span)?;
+            let setup = self.info("INFO FOR SETUP").map_err(|error| {
+                error.without_span().edited(|details| {
+                    if details.reason == Reason::Syntax {
+                        details.message = "the member's release has no `export`; upgrade it".to_owned();
+                    }
+                })
+            })?;
             print(setup.as_str().unwrap_or_default()).map(|()| 0)
         }))
     }
@@ -180,7 +186,7 @@ fn describe(plan: &Value) -> String {
     text.extend(texts("notes").map(|note| format!("-- {}\n", terminal::escape(note))));
     for topic in texts("kept") {
         let word = shell_word(topic);
-        text += &format!("-- The topic {topic} stays, because it has had records. To drop it, add --drop {word}\n");
+        text += &format!("-- The topic {topic} stays, because applications use it. To drop it, add --drop {word}\n");
     }
     let named = Vec::from_iter(texts("unbound").take(NAMED_PASSWORDS)).join(", $");
     let more = match texts("unbound").count() {

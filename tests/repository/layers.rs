@@ -93,6 +93,7 @@ const UNESCAPED: &[(&str, &str)] = &[
     ("src/shell/interactive.rs", "for `Output`, which escapes"),
     ("src/shell/lib.rs", "for `Output`, which escapes"),
     ("src/shell/pipe/output.rs", "`consume` keeps the bytes of records"),
+    ("src/shell/script.rs", "it only syncs the output"),
     ("src/terminal/lib.rs", "the crate itself"),
 ];
 

@@ -7,8 +7,11 @@ use crate::restore_point::RestorePoint;
 use crate::{Backup, RestoreRequest, TopicRestore};
 use cluster::catalog::Topic;
 use std::sync::Arc;
-use storage::ids::TopicId;
+use storage::ids::{PartitionId, TopicId};
 use tokio::time::timeout;
+
+/// How many of the oldest topics with one name an error lists.
+const LISTED_DROPS: usize = 10;
 
 impl Backup {
     /// Reads the bucket's history for a restore. If the request names a dropped topic that is still kept on disk, first
@@ -36,6 +39,17 @@ impl Backup {
                 return Err(BackupError::Unavailable(format!(
                     "the last records of the dropped topic {} are not saved yet, and INFO FOR BACKUP says why; \
                      try again later, or add SKIP DAMAGED to restore it without them",
+                    topic.full_name()
+                )));
+            }
+            let is_given_up = |index| {
+                let saved = point.partitions.get(&PartitionId::new(topic.id.0, index));
+                saved.is_some_and(|saved| saved.start < topic.gaps.first_offset(index))
+            };
+            if point.lags.of_topic(topic.id).iter().any(|lag| is_given_up(lag.index)) {
+                return Err(BackupError::Invalid(format!(
+                    "the backup has only the records of {} from before a range was given up. Add SKIP DAMAGED to \
+                     restore these. BACKUP STORE FORCE then saves the later ones, which RESTORE TOPIC .. AT can get",
                     topic.full_name()
                 )));
             }
@@ -104,10 +118,13 @@ impl Backup {
             && !self.is_restored_from(&topic, earlier, names).await?
         {
             let newest_ms = dropped.map_or(read.point.header.time_ms, |dropped| dropped.time_ms);
+            let listed = drops.iter().take(LISTED_DROPS);
+            let times = Vec::from_iter(listed.map(|dropped| format!("AT {}", datetime(dropped.time_ms))));
             return Err(BackupError::Invalid(format!(
-                "the backup has several topics named {name}. Add AT {} for the one that was dropped then, or AT {} for \
-                 the one that was created afterwards. INFO FOR BACKUP lists all drops",
-                datetime(earlier.time_ms),
+                "the backup has {} topics named {name}. Add {} for the one that was dropped then, or AT {} for the \
+                 newest. INFO FOR BACKUP lists all drops",
+                drops.len() + 1,
+                times.join(" or "),
                 datetime(newest_ms)
             )));
         }

@@ -123,7 +123,8 @@ async fn a_parent_that_has_missed_a_split_takes_the_partitions_of_a_lost_child_b
             .await
             .await
     };
-    assert_eq!(append().await[0].as_ref().unwrap().base_offset, Offset(0));
+    let first = Offset(topic.gaps.first_offset(2));
+    assert_eq!(append().await[0].as_ref().unwrap().base_offset, first);
     let begin = MemberCommand::BeginSplit {
         range,
         voters: vec![NODE],
@@ -144,7 +145,7 @@ async fn a_parent_that_has_missed_a_split_takes_the_partitions_of_a_lost_child_b
         view.range(range).unwrap().split_index < index,
         "a new replica can get a snapshot"
     );
-    assert_eq!(append().await[0].as_ref().unwrap().base_offset, Offset(1));
+    assert_eq!(append().await[0].as_ref().unwrap().base_offset, first + 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

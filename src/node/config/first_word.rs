@@ -40,6 +40,9 @@ pub(super) fn read(arguments: &[OsString]) -> Result<Config, clap::Error> {
         let mut with_path = arguments.to_vec();
         with_path[1] = format!("./{first}").into();
         let is_old_store = || !ORIGINAL_COMMANDS.contains(&first) && is_store(&Disk, Path::new(first)).unwrap_or(false);
+        if is_old_store() {
+            super::load_variables(&with_path)?;
+        }
         return match Config::read_from(with_path) {
             Ok(config) if is_old_store() => Ok(config),
             Ok(config) if words.len() > 1 || config.is_node() => {

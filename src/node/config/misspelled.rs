@@ -11,7 +11,8 @@ const PREFIX: &str = "TESSARIDB_";
 /// The variables that have no flag, without the prefix.
 const WITHOUT_FLAG: [&str; 3] = ["PASSWORD", "INITIAL_USER", "INITIAL_PASSWORD"];
 /// The variables that were removed, without the prefix, each with what to do instead.
-const REMOVED: [(&str, &str); 3] = [
+const REMOVED: [(&str, &str); 4] = [
+    ("KAFKA_VALIDATE", "send only valid records"),
     ("PACK", "set compression.type on the topics"),
     ("REGISTRY_AUTHORITY", "set TESSARIDB_REGISTRY_CA"),
     ("SIGN_IN_SECONDS", "set TESSARIDB_AUTHENTICATION_SECONDS"),

@@ -92,7 +92,7 @@ fn wrong_values_are_refused() {
         &["./data", "--resp", "6379"],
         &["./data", "--max-resp-connections", "0"],
         &["./data", "--max-unauthenticated", "0"],
-        &["./data", "--sign-in-seconds", "0"],
+        &["./data", "--authentication-seconds", "0"],
         &["./data", "--max-inflight-bytes", "0"],
         &["./data", "--max-inflight-bytes-per-connection", "0"],
         &["./data", "--max-queued-requests", "0"],

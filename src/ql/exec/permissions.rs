@@ -191,7 +191,12 @@ impl<'v> StatementPermissions<'v> {
         };
         match found {
             Err(error) if has_plain_names && (matches!(error, ErrorKind::Unknown { .. }) || is_plain_name()) => {
-                Err(ErrorKind::InvalidValue(format!(
+                let kind = if is_plain_name() {
+                    ErrorKind::InvalidValue
+                } else {
+                    ErrorKind::UnknownOrDotted
+                };
+                Err(kind(format!(
                     "{error}; a topic with two or more dots in its name needs backticks: `{}`",
                     topic.plain()
                 )))

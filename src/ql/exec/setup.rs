@@ -181,7 +181,11 @@ impl ScriptRun<'_> {
     /// Runs the statements of `changes` in the open block, and adds them to the plan.
     async fn stage(&mut self, changes: Vec<Change>, plan: &mut Plan) -> Result<(), ErrorKind> {
         for change in changes {
-            if let Outcome::Value(advice) = self.run_atomic(change.statement).boxed().await? {
+            // A REVOKE names the similar grants that remain, but a later change may revoke those too.
+            let is_revoke = matches!(change.statement, Statement::Administer(Administration::Revoke(_)));
+            if let Outcome::Value(advice) = self.run_atomic(change.statement).boxed().await?
+                && !is_revoke
+            {
                 let parts = ["note", "statement"].map(|name| advice.field(name).as_str());
                 plan.notes
                     .push(Vec::from_iter(parts.into_iter().flatten()).join(" ").into());

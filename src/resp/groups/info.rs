@@ -71,12 +71,19 @@ pub(crate) async fn xinfo_groups(call: &RespCall<'_>, command: &Command) -> Resu
             ("last-delivered-id", last_id.into()),
             (
                 "entries-read",
-                summary.cursor.entries_read.map_or(Reply::Null, Reply::Int),
+                entries_read(&summary, offsets).map_or(Reply::Null, Reply::Int),
             ),
             ("lag", lag.map_or(Reply::Null, Reply::Int)),
         ]));
     }
     Ok(Reply::Array(rows))
+}
+
+/// The count of a group, without the gap that giving up a range leaves. One from a client does not have the gap.
+fn entries_read(summary: &WindowSummary, offsets: PartitionOffsets) -> Option<i64> {
+    let gap = offsets.behind_gap(Offset(0)).0;
+    let count = summary.cursor.entries_read?;
+    Some(if count < gap { count } else { count - gap })
 }
 
 /// The lag as Redis reports it. The lag is unknown if the group was positioned in the middle of the stream without
@@ -88,11 +95,11 @@ fn estimate_lag(
     [oldest_id, newest_id]: [EntryId; 2],
 ) -> Option<i64> {
     let length = offsets.high_watermark - offsets.log_start;
-    match summary.cursor.entries_read {
+    match entries_read(summary, offsets) {
         _ if length == 0 || last_id < oldest_id => Some(length),
         // The lag is the stream's end minus the entries read. The group may have read beyond the high watermark since
         // that was fetched. Its next offset then serves as the end, so that the lag is not negative.
-        Some(count) => Some(offsets.high_watermark.0.max(summary.next) - count),
+        Some(count) => Some(offsets.high_watermark.0.max(summary.next) - offsets.behind_gap(Offset(0)).0 - count),
         None if last_id == newest_id => Some(0),
         None => (last_id == oldest_id).then_some(length - 1),
     }

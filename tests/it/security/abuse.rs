@@ -30,7 +30,7 @@ fn node() -> (Process, Wire) {
         "--max-connections-per-address",
         "12000",
         // A long timeout, because the machine may be busy.
-        "--sign-in-seconds",
+        "--authentication-seconds",
         "300",
     ]);
     node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders;");

@@ -39,11 +39,12 @@ pub(in crate::exec) async fn export(permissions: &StatementPermissions<'_>) -> V
             let mut queues = Vec::new();
             for topic in visible_topics(database.id, permissions) {
                 paragraphs.push(topic_text(topic, permissions));
-                queues.extend(
-                    declared_queues(topic, permissions)
-                        .into_iter()
-                        .map(|(group, rules)| queue_statement(topic, group, QueueAction::Define(queue_clauses(rules)))),
-                );
+                for (group, rules) in declared_queues(topic, permissions) {
+                    let is_fit = (rules.dead_letters.as_ref()).is_none_or(|to| to.find(state, topic.id).is_ok());
+                    let mut clauses = queue_clauses(rules);
+                    clauses.dead_letters.take_if(|_| !is_fit);
+                    queues.push(queue_statement(topic, group, QueueAction::Define(clauses)));
+                }
                 consume_budget().await;
             }
             paragraphs.push(lines(queues));
@@ -67,7 +68,10 @@ pub(in crate::exec) async fn export(permissions: &StatementPermissions<'_>) -> V
         consume_budget().await;
     }
     if permissions.sees(AccessTarget::Store) {
-        paragraphs.push(lines(state.quotas().map(|(entity, rates)| {
+        let quotas = state
+            .quotas()
+            .filter(|(entity, _)| entity.scope.is_none() || state.quota_scope(entity).is_some());
+        paragraphs.push(lines(quotas.map(|(entity, rates)| {
             let storage = entity.scope.is_some().then_some(QuotaKind::Storage);
             let kinds = [QuotaKind::Write, QuotaKind::Read].into_iter().chain(storage);
             Statement::Administer(Administration::AlterQuota {
@@ -205,7 +209,7 @@ fn user_statements(user: &User, parameter: String, state: &CatalogState) -> impl
         }),
         subject: Some(user.subject.clone()),
     };
-    let grants = granted(user).into_iter();
+    let grants = granted(user).into_iter().filter(|(on, _)| !lacks_database(on, state));
     let grants = grants.map(|(on, operations)| Administration::Grant(grant(&user.name, on, operations, state)));
     [definition].into_iter().chain(grants).map(Statement::Administer)
 }
@@ -216,6 +220,12 @@ pub(super) fn granted(user: &User) -> BTreeMap<Resource, BTreeSet<Operation>> {
         operations.entry(grant.resource).or_default().insert(grant.operation);
     }
     operations
+}
+
+/// Whether `on` is a topic of a missing database. No store could be given such a grant, so a setup ignores it.
+pub(super) fn lacks_database(on: &Resource, state: &CatalogState) -> bool {
+    matches!(target(on.clone()), GrantTarget::Topic(TopicName { database: Some((namespace, database)), .. })
+        if state.database(&namespace, &database).is_none())
 }
 
 /// The clauses of a GRANT or REVOKE that means `on`, whichever database is selected.

@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::{DatabaseId, TopicId};
 
-/// The statements that drop the undefined objects. A topic that has had records is dropped only if its full name is
-/// `named`, and is otherwise added to the plan's kept topics.
+/// The statements that drop the undefined objects. A topic that has had records, or has a queue of an application,
+/// is dropped only if its full name is `named`. Otherwise it is added to the plan's kept topics.
 pub(super) async fn drops(
     broker: &Broker,
     named: &[String],
@@ -23,7 +23,7 @@ pub(super) async fn drops(
     permissions: &StatementPermissions<'_>,
 ) -> Result<Vec<Change>, ErrorKind> {
     let state = permissions.state;
-    let named = BTreeSet::from_iter(named);
+    let mut named = BTreeSet::from_iter(named);
     let databases = BTreeSet::from_iter(plan.defined.iter().filter_map(|defined| match defined {
         Defined::Database(id) => Some(*id),
         _ => None,
@@ -36,7 +36,11 @@ pub(super) async fn drops(
     let topics = Vec::from_iter(databases.iter().flat_map(|id| visible_topics(*id, permissions)));
     let mut changes = Vec::new();
     for topic in topics {
-        let queues = declared_queues(topic, permissions).into_keys();
+        let queues = declared_queues(topic, permissions);
+        let is_in_use = state
+            .queues_of(topic.id)
+            .any(|queue| !queues.contains_key(&*queue.group));
+        let queues = queues.into_keys();
         for group in queues.filter(|group| !plan.defined.contains(&Defined::Queue(topic.id, group.clone()))) {
             changes.push(Change {
                 statement: queue_statement(topic, group, QueueAction::Drop),
@@ -47,8 +51,8 @@ pub(super) async fn drops(
         if needed.contains(&topic.id) {
             continue;
         }
-        let deletes = has_had_records(broker, topic).await?;
-        if deletes && !named.contains(&topic.full_name()) {
+        let deletes = is_in_use || has_had_records(broker, topic).await?;
+        if !named.remove(&topic.full_name()) && deletes {
             plan.kept.push(topic.full_name().into());
         } else {
             let statement = Statement::Declare(Declaration::DropTopic(full_name(topic)));
@@ -58,6 +62,8 @@ pub(super) async fn drops(
             });
         }
     }
+    let unused = |name| format!("{name} is not the full name of a topic that can be pruned").into();
+    plan.notes.extend(named.into_iter().map(unused));
     let others = administration(&databases, plan, permissions).into_iter();
     changes.extend(others.map(|change| Change::from(Statement::Administer(change))));
     Ok(changes)

@@ -1,6 +1,6 @@
 //! Compares the users and grants of a setup with the catalog.
 
-use super::export::{grant, granted};
+use super::export::{grant, granted, lacks_database};
 use super::{Change, Plan, WantedGrants};
 use crate::ast::{Administration, AlterUserClause, Credential, Grant, Statement};
 use crate::error::{ErrorKind, Span};
@@ -106,7 +106,7 @@ pub(super) fn note_grant(
 fn grant_changes(name: &str, wanted: WantedGrants, state: &CatalogState) -> Vec<(Option<Span>, Administration)> {
     let mut changes = Vec::new();
     let mut current = state.user(name).map(|user| granted(user)).unwrap_or_default();
-    for (on, operations) in &mut current {
+    for (on, operations) in current.iter_mut().filter(|(on, _)| !lacks_database(on, state)) {
         let is_wanted = |operation: &Operation| wanted.get(on).is_some_and(|(_, all)| all.contains(operation));
         let revoked: BTreeSet<_> = operations.iter().copied().filter(|one| !is_wanted(one)).collect();
         // `REVOKE all` removes every operation, so the wanted ones must be granted again.

@@ -285,6 +285,20 @@ async fn pruning_keeps_the_topics_that_a_defined_queue_needs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_export_applies_although_what_it_refers_to_was_dropped() {
+    let store = Store::with_root().await;
+    store.define("ada", "", "viewer").await;
+    let script = "USE shop.stock; DEFINE TOPIC failed; DEFINE GROUP 'q' ON TOPIC orders ACK DEADLINE 1s \
+        DEAD LETTER TO failed; DROP TOPIC failed; DEFINE DATABASE gone; GRANT read ON shop.gone.t TO ada; \
+        ALTER QUOTA FOR DATABASE shop.gone WRITE 1000; DROP DATABASE gone";
+    store.as_user("root", script).await;
+    let setup = store.export().await;
+    assert!(!setup.contains("gone") && !setup.contains("failed"), "{setup}");
+    let changes = store.apply_as(Subject::LocalShell, "PRUNE", &setup).await.unwrap();
+    assert!(changes.iter().all(|change| change.contains("PASSWORD")), "{changes:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn drop_if_exists_drops_each_kind_of_object_once_and_hides_no_other_error() {
     let store = Store::with_root().await;
     store.define("ada", "", "viewer").await;

@@ -76,3 +76,17 @@ fn a_forced_backup_goes_on_while_a_given_up_partition_is_empty() {
     node.script("BACKUP STORE");
     assert_saved(&bucket.empty_node(), "late");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_dropped_topic_is_not_restored_without_the_records_behind_its_gap() {
+    let bucket = DirectoryBucket::new();
+    let mut cluster = Cluster::form_with_arguments(3, &["--bucket", &bucket.url()]);
+    let [other, _] = lose_a_saved_record(&mut cluster);
+    write_late_record(&cluster, other);
+    let node = &cluster.nodes[other];
+    node.script(&format!("DROP TOPIC {TOPIC}"));
+    assert_fails(node, &format!("RESTORE TOPIC {TOPIC}"), "before a range was given up");
+    let restore = format!("RESTORE TOPIC {TOPIC} SKIP DAMAGED; READ FROM {TOPIC}");
+    assert_says(node, &restore, "early");
+}

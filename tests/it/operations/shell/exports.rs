@@ -82,3 +82,19 @@ fn a_read_of_another_topic_does_not_limit_a_trim() {
     piped(&node, "READ FROM main.other.t; TRIM TOPIC t TO LATEST");
     assert_eq!(left(&node), 0);
 }
+
+#[test]
+fn neither_a_lookup_nor_a_queue_extends_an_export() {
+    for execute in [piped, |node: &Process, script: &str| node.script(script)] {
+        let node = node();
+        node.script("DEFINE GROUP 'q' ON TOPIC t ACK DEADLINE 1h IN FLIGHT 100; READ FROM t FOR CONSUMER 'q' LIMIT 5");
+        for (reads, remaining) in [
+            ("READ FROM t FOR CONSUMER 'q' LIMIT 5", 250),
+            ("READ FROM t LAST 1; READ FROM t LIMIT 10", 240),
+            ("READ FROM t LIMIT 1; READ FROM t LAST 1", 239),
+        ] {
+            execute(&node, &format!("{reads}; TRIM TOPIC t TO LATEST"));
+            assert_eq!(left(&node), remaining, "{reads}");
+        }
+    }
+}
