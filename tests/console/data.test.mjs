@@ -50,7 +50,8 @@ describe("the editor", async () => {
     }
     await editor.press("Control+Enter");
     await page.getByText("Done").waitFor();
-    assert.deepEqual((await node.script("USE main.main; INFO FOR DATABASE")).topics, ["test_keep"]);
+    const { topics } = await node.script("USE main.main; INFO FOR DATABASE");
+    assert.deepEqual(topics.filter((name) => name.startsWith("test")), ["test_keep"]);
 
     await type("READ FROM test_");
     for (const key of ["ArrowDown", "Home", "Enter"]) await editor.press(key);

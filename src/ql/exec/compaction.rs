@@ -39,7 +39,7 @@ pub(super) fn topic_changes(topic: &Topic, clauses: Vec<TopicChange>, default_ms
         TopicChange::Cleanup(CleanupChange::Policy(to)) => Some(to.compacts()),
         _ => None,
     });
-    let compacts = compact.unwrap_or(topic.cleanup.policy.compacts());
+    let compacts = compact.unwrap_or_else(|| topic.cleanup.policy.compacts());
     let is_usual = topic.cleanup.policy == CleanupPolicy::Delete;
     if is_usual && compacts && ms == default_ms {
         ms = None;

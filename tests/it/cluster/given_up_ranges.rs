@@ -151,7 +151,9 @@ fn commands_and_readers_continue_and_count_no_gap() {
     let mut consume = Piped::command(node, &["consume", TOPIC, "--group", "export", "-n", "3"]);
     produce.write("old");
     assert_eq!(consume.read(), "old");
-    node.script(&format!("DEFINE GROUP 'workers' ON TOPIC {TOPIC} ACK DEADLINE 1h"));
+    node.script(&format!(
+        "DEFINE GROUP 'workers' ON TOPIC {TOPIC} ACK DEADLINE 1h IN FLIGHT 9"
+    ));
     let read = |reader: &str| format!("READ FROM {TOPIC} FOR CONSUMER '{reader}'");
     for reader in ["named", "workers"] {
         assert_says(node, &read(reader), "position: 1");

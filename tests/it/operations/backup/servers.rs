@@ -127,7 +127,7 @@ fn a_restore_from_a_wrong_listing_is_complete_or_fails() {
                     <LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>";
     bucket.set_quirk(move |request| {
         let is_mirror = is_listing(request, "mirror").then_some((200, "<ListBucketResult/>"));
-        is_mirror.or(is_listing(request, "manifest").then_some((200, outdated)))
+        is_mirror.or_else(|| is_listing(request, "manifest").then_some((200, outdated)))
     });
     assert_fails(&node, "RESTORE TOPIC paid AS copy", "does not list it");
 }
