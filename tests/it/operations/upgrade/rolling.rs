@@ -72,6 +72,14 @@ fn creation_time(node: &Process, database: &str) -> Value {
     run(node, &format!("USE shop.{database}; INFO FOR DATABASE"))["value"]["created_ms"].take()
 }
 
+/// The ids and values of what a script reads. Builds differ in the further fields of a result.
+fn records(node: &Process, script: &str) -> Value {
+    let result = run(node, script);
+    let all = result["records"].as_array().expect("records").iter();
+    all.map(|record| vec![record["id"].clone(), record["value"].clone()])
+        .collect()
+}
+
 /// Restores a whole store on a new node. `clause` follows `RESTORE STORE`.
 fn restore(program: &Path, bucket: &Path, clause: &str) -> Process {
     let node = Process::start_program(program, &["--bucket", &bucket_url(bucket)]);
@@ -85,7 +93,7 @@ fn restore(program: &Path, bucket: &Path, clause: &str) -> Process {
 fn assert_restores(program: &Path, store: &Process, bucket: &Path) {
     let read = |node: &Process, partition: usize| {
         let script = format!("as app READ FROM {} PARTITION {partition} LIMIT 100000", STREAM.topic);
-        run(node, &script)["records"].as_array().expect("records").clone()
+        records(node, &script).as_array().expect("records").clone()
     };
     let saved = Vec::from_iter((0..STREAM.partitions).map(|partition| read(store, partition)));
     run(store, "BACKUP STORE");

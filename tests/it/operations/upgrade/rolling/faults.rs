@@ -104,7 +104,7 @@ impl Upgrade {
             eprintln!("{what}: {}", group.longest_waits());
         }
         for node in &self.cluster.nodes {
-            assert_eq!(run(node, READ_MIGRATED)["records"], self.migrated, "{what}");
+            assert_eq!(super::records(node, READ_MIGRATED), self.migrated, "{what}");
         }
     }
 
@@ -147,7 +147,7 @@ fn a_secured_store_loses_nothing_although_members_fail_while_their_builds_differ
         .map(|(is_java, settings)| queue.start_with(is_java, settings));
     let mut upgrade = Upgrade {
         groups: tasks.clone().map(start_group),
-        migrated: run(&cluster.nodes[0], READ_MIGRATED)["records"].take(),
+        migrated: super::records(&cluster.nodes[0], READ_MIGRATED),
         cluster,
     };
     let saved = tasks.each_ref().map(read_all);
@@ -178,7 +178,7 @@ fn a_secured_store_loses_nothing_although_members_fail_while_their_builds_differ
     run(member, "BACKUP STORE; CHECK BACKUP");
     let clause = format!("AT datetime '{}'", old_point.as_str().expect("a time"));
     let mut restored = restore(new, bucket.path(), &clause);
-    assert_eq!(run(&restored, READ_MIGRATED)["records"], upgrade.migrated);
+    assert_eq!(super::records(&restored, READ_MIGRATED), upgrade.migrated);
     assert!(restored.terminate().success());
     restored.add_tls(&certificates);
     restored.restart();
