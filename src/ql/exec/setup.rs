@@ -18,10 +18,11 @@ use crate::ast::{Administration, Declaration, Setup, Statement};
 use crate::error::{ErrorKind, Span};
 use crate::parser::value_memory;
 use crate::value::Value;
-use cluster::catalog::{Operation, QuotaEntity, Resource};
+use cluster::catalog::{Operation, QuotaEntity, Resource, Topic};
 use crc_fast::{CrcAlgorithm, Digest};
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use storage::ids::{DatabaseId, NamespaceId, TopicId};
 use tokio::task::consume_budget;
 
@@ -65,6 +66,8 @@ struct Plan {
     defined: BTreeSet<Defined>,
     /// Has an entry for each defined user.
     grants: BTreeMap<String, WantedGrants>,
+    /// The topics that PRUNE drops because they have had no records.
+    empty: Vec<Arc<Topic>>,
     /// The fields of the result, which docs/reference/tessariql.md describes.
     changes: Vec<Value>,
     kept: Vec<Value>,
@@ -132,7 +135,10 @@ impl ScriptRun<'_> {
         let id = plan.id();
         let end = match setup.plan {
             None => Statement::Cancel,
-            Some(expected) if expected == id => Statement::Commit,
+            Some(expected) if expected == id => {
+                prune::check_still_empty(&self.engine.broker, &plan).boxed().await?;
+                Statement::Commit
+            }
             Some(_) => return Err(ErrorKind::PlanOutdated),
         };
         self.run_atomic(end).boxed().await?;

@@ -49,6 +49,15 @@ fn node_with_group() -> Process {
 }
 
 #[test]
+fn a_setting_that_has_its_value_already_does_not_fail_the_other_changes() {
+    let node = Process::start(&[]);
+    result(&node, "topic create shop.orders.x -p 3");
+    result(&node, "topic alter shop.orders.x --partitions 3 --retain 14d");
+    let topic = result(&node, "topic describe shop.orders.x");
+    assert_eq!(json!([topic["partitions"], topic["retain"]]), json!([3, "336h"]));
+}
+
+#[test]
 fn a_fresh_node_gets_a_topic_with_one_command() {
     let node = Process::start(&["--segment-bytes", "64MiB"]);
     assert_refused(&node, "topic create x", "topic create shop.orders.x");

@@ -10,6 +10,7 @@ use crate::exec::start::find_offsets;
 use auth::{AccessTarget, Action};
 use broker::{Broker, OffsetQuery};
 use cluster::catalog::{CatalogState, QuotaName, Scope, Topic};
+use futures::future::try_join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::{DatabaseId, TopicId};
@@ -55,6 +56,7 @@ pub(super) async fn drops(
         if !named.remove(&topic.full_name()) && deletes {
             plan.kept.push(topic.full_name().into());
         } else {
+            plan.empty.extend((!deletes).then(|| topic.clone()));
             let statement = Statement::Declare(Declaration::DropTopic(full_name(topic)));
             changes.push(Change {
                 deletes,
@@ -67,6 +69,15 @@ pub(super) async fn drops(
     let others = administration(&databases, plan, permissions).into_iter();
     changes.extend(others.map(|change| Change::from(Statement::Administer(change))));
     Ok(changes)
+}
+
+/// Fails if a topic that the plan drops as empty has got a record since. A large plan takes a while to make.
+pub(super) async fn check_still_empty(broker: &Broker, plan: &Plan) -> Result<(), ErrorKind> {
+    let checks = try_join_all(plan.empty.iter().map(|topic| has_had_records(broker, topic)));
+    if checks.await?.contains(&true) {
+        return Err(ErrorKind::PlanOutdated);
+    }
+    Ok(())
 }
 
 /// The defined topics, and those that a defined queue reads or sends its dead letters to.
