@@ -196,6 +196,12 @@ pub trait Machine: Send + 'static {
         LogIndex(0)
     }
 
+    /// Whether another member's snapshot lacks the split at `index`. After a forced recovery, a later snapshot may.
+    fn lacks_split(&self, snapshot: &[u8], index: LogIndex) -> bool {
+        let _ = (snapshot, index);
+        false
+    }
+
     /// Whether the next checkpoint should be taken at once.
     fn needs_checkpoint(&self) -> bool {
         false

@@ -416,6 +416,11 @@ impl Machine for PartitionMachine {
         Ok(rows.into_snapshot(self.parts.meta.version()))
     }
 
+    fn lacks_split(&self, snapshot: &[u8], index: LogIndex) -> bool {
+        let read = || CheckpointRows::new(self.range, Vec::new()).add_snapshot(snapshot, self.parts.meta.version());
+        index > LogIndex(0) && read().is_ok_and(|state| state.splits.index < index.0)
+    }
+
     fn prefetch(
         &mut self,
         snapshot: Bytes,

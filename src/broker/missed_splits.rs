@@ -1,15 +1,17 @@
 //! Brings a range and the catalog to the same split, after a forced recovery has cut the log of one of them.
 //!
 //! A range that has missed a split still holds the partitions of its child. If no replica of the child has survived,
-//! the range takes them back. If the child runs elsewhere, or was given up, the range discards them. `survey.rs`
+//! the range takes them back. If the child has a replica elsewhere, or was given up, the range discards them. `survey.rs`
 //! handles the splits that only the catalog has missed, except for their last step.
 
 use crate::Hosting;
 use crate::command::RangeCommand;
 use crate::machine::LastSplit;
 use cluster::catalog::{CatalogCommand, CatalogFailure, CatalogState, MemberCommand, RangeRow};
+use cluster::liveness::LivenessState;
+use futures::future::join_all;
 use std::collections::BTreeSet;
-use storage::ids::{PartitionId, RangeId};
+use storage::ids::{NodeId, PartitionId, RangeId};
 
 /// The next step for a range whose last split differs from that in the catalog.
 enum Step {
@@ -28,19 +30,20 @@ impl Hosting {
         catalog.has_recovery_commands() && self.last_split(row.id).is_some_and(differs)
     }
 
-    /// Takes one step to end that disagreement in a range that this node leads. Does nothing while a child that may
-    /// have survived has no leader. The caller must limit the time.
+    /// Takes one step to end that disagreement in a range that this node leads. Does nothing while a child may have
+    /// survived only on members that are down. The caller must limit the time.
     ///
     /// # Errors
     /// The range or the catalog has no leader, or an outcome is unknown. The call may be repeated.
     pub async fn reconcile_split(&self, range: RangeId) -> Result<(), CatalogFailure> {
-        if self.next_step(range).is_none() {
+        let survivors = self.leaderless_survivors(range).await;
+        if self.next_step(range, &survivors).is_none() {
             return Ok(());
         }
         // Rule out that the catalog or the replica is merely outdated.
         self.catalog.read_barrier().await?;
         self.ranges.trim(range, Vec::new()).await?;
-        let command = match self.next_step(range).filter(|_| self.ranges.leads(range)) {
+        let command = match self.next_step(range, &survivors).filter(|_| self.ranges.leads(range)) {
             None => return Ok(()),
             Some(Step::TakeBack(partitions)) => {
                 tracing::warn!(%range, partitions = partitions.len(), "taking back the partitions of a lost child");
@@ -75,7 +78,20 @@ impl Hosting {
         Some(*self.ranges.get(range)?.view.last_split.lock())
     }
 
-    fn next_step(&self, range: RangeId) -> Option<Step> {
+    /// The descendants of `range` that have no leader, but a replica on a running member. To elect a leader they may
+    /// need the vote of this node, which can't start them while `range` holds their partitions.
+    async fn leaderless_survivors(&self, range: RangeId) -> BTreeSet<RangeId> {
+        let catalog = self.catalog.view();
+        let forward = &self.ranges.forward;
+        let runs = |node: &NodeId| !catalog.is_excluded(*node) && forward.liveness().state(*node) == LivenessState::Up;
+        let descendants = catalog.ranges().filter(|row| row.ancestors.contains(&range));
+        let leaderless = descendants.filter(|row| !self.ranges.has_leader(row.id));
+        let nodes = BTreeSet::from_iter(leaderless.flat_map(|row| row.holders()).filter(runs));
+        let replicas = join_all(nodes.into_iter().map(|node| forward.voting_replicas(node))).await;
+        replicas.into_iter().flatten().flatten().collect()
+    }
+
+    fn next_step(&self, range: RangeId, survivors: &BTreeSet<RangeId>) -> Option<Step> {
         let catalog = self.catalog.view();
         catalog
             .range(range)
@@ -97,7 +113,7 @@ impl Hosting {
             let is_lost = row
                 .holders()
                 .all(|node| node == self.ranges.node || catalog.is_excluded(node));
-            if partitions.is_empty() || is_replaced || self.ranges.has_leader(row.id) {
+            if partitions.is_empty() || is_replaced || self.ranges.has_leader(row.id) || survivors.contains(&row.id) {
                 discarded.extend(partitions);
             } else if is_lost {
                 return Some(Step::TakeBack(partitions));

@@ -123,9 +123,12 @@ impl Survey {
                 let mut newer = self.0.range(range..).skip(1);
                 catalog.range_of(*id) == Some(range) && newer.all(|(_, other)| !other.partitions.contains(id))
             };
-            let is_splitting = catalog.range(range).is_some_and(|row| row.split.is_some());
-            let goes_on = is_splitting && self.0.contains_key(&contents.last_child);
-            let gone = contents.moved.iter().copied().filter(|id| !goes_on && is_elsewhere(id));
+            // A split that the catalog has begun goes on, even if the range has had a later one since.
+            let split = catalog.range(range).and_then(|row| row.split.as_ref());
+            let goes_on = split.filter(|split| split.child != contents.last_child || self.0.contains_key(&split.child));
+            let leaving = BTreeSet::from_iter(goes_on.iter().flat_map(|split| &split.partitions));
+            let gone = contents.moved.iter().copied();
+            let gone = gone.filter(|id| !leaving.contains(id) && is_elsewhere(id));
             if let Some(claim) = claim(range, held.collect()).or_else(|| claim(contents.last_child, gone.collect())) {
                 return Some(claim);
             }

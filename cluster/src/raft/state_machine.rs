@@ -204,6 +204,12 @@ impl StateMachine {
         if meta.last_log_id <= self.position.last_log_id {
             return Ok(());
         }
+        let split = LogIndex(self.state.split_index.load(Ordering::Relaxed));
+        if self.position.last_log_id.is_none() && self.catch_panic(|machine| machine.lacks_split(&snapshot, split))? {
+            return Err(io::Error::other(
+                "the range has yet to repeat a split that a forced recovery has undone",
+            ));
+        }
         // The fetch saves its progress in the last checkpoint. A checkpoint that was prepared before the fetch must not
         // be written after it, because the rows of the two would not fit together.
         drop(self.checkpoints.write().await);

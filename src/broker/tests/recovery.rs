@@ -100,6 +100,42 @@ async fn the_catalog_adopts_a_split_that_it_has_missed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_catalog_adopts_a_split_of_empty_partitions_behind_one_that_it_has_begun() {
+    let (store, _, parent) = store().await;
+    let catalog = store.broker.catalog();
+    let empty = store.topic("empty", partitions(4)).await;
+    let begin = MemberCommand::BeginSplit {
+        range: parent,
+        voters: vec![NODE],
+        partitions: 1,
+    };
+    change(&store, begin).await;
+    let begun = catalog.view().range(parent).unwrap().split.clone().unwrap();
+    let stays = |id: &PartitionId| id.topic == empty.id && !begun.partitions.contains(id);
+    let moved = catalog.view().partitions_in(parent).into_iter().find(stays).unwrap();
+    let missed = RangeId(40);
+    for (child, partitions) in [(begun.child, begun.partitions.clone()), (missed, vec![moved])] {
+        let split = RangeCommand::SplitOff {
+            child,
+            voters: [NODE].into(),
+            partitions,
+        };
+        store.broker.ranges.propose(parent, split).await.unwrap();
+    }
+    // After a checkpoint, only the parent knows of a child's partitions that have no records.
+    let mut applied = store.broker.hosting.splits_applied();
+    while !store.broker.hosting.has_applied_split(parent, missed) {
+        applied.changed().await.unwrap();
+    }
+    let survey = survey(&store);
+    while let Some(command) = survey.next_claim(&catalog.view(), NODE) {
+        change(&store, command).await;
+    }
+    assert_eq!(catalog.view().partitions_in(begun.child), begun.partitions);
+    assert_eq!(catalog.view().partitions_in(missed), [moved]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_parent_that_has_missed_a_split_takes_the_partitions_of_a_lost_child_back() {
     let (store, topic, first) = store().await;
     let catalog = store.broker.catalog();

@@ -124,7 +124,7 @@ impl Options {
 }
 
 /// Disaster seeds that have each found a rare fault.
-const RARE_DISASTERS: [u64; 7] = [
+const RARE_DISASTERS: [u64; 9] = [
     41,  // A banned node stops, even while it waits to join.
     45,  // The catalog can continue on a member without a vote.
     83,  // Health reports a catalog without a leader.
@@ -132,6 +132,8 @@ const RARE_DISASTERS: [u64; 7] = [
     265, // A repeated drop is saved once, even if the topic took a record during the first one.
     277, // A recovery continues a range whose lost member has been replaced meanwhile.
     471, // A former voter that has missed a split still joins the child.
+    486, // A parent that has missed a split lets go of a child that needs its member's vote.
+    562, // The catalog adopts a split of empty partitions behind one that it has begun.
 ];
 
 /// The tests, for the test runner.

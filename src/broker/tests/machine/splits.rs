@@ -116,3 +116,16 @@ fn a_snapshot_that_overtakes_the_checkpoint_keeps_the_child() {
     behind.install_from(&mut leader, b"snapshot").unwrap();
     assert_child_continues(behind, &leader.content(LEAVES));
 }
+
+#[test]
+fn a_new_replica_can_tell_a_snapshot_of_a_parent_that_has_missed_the_split() {
+    let mut parent = split();
+    let index = parent.machine.split_index();
+    let mut forced = filled();
+    for _ in 0..3 {
+        forced.append(1, vec![(STAYS, batch(None, 1))]);
+    }
+    let lacks_split = |leader: &mut Node| node().machine.lacks_split(&leader.machine.snapshot().unwrap(), index);
+    assert!(lacks_split(&mut forced));
+    assert!(!lacks_split(&mut parent));
+}
