@@ -1,8 +1,25 @@
-//! Measures how long clients wait in each distinct pattern of broken links. docs/operate/networks.md has the results.
+//! Measures how long clients wait in each distinct pattern of broken links. docs/operate/networks.md has the bound.
 //!
 //! ```text
 //! cargo test --release --test it -- links::patterns --ignored --nocapture
 //! ```
+//!
+//! These are the longest pauses of any partition, in seconds, including the return of the leaderships. The clients were
+//! Java and librdkafka, the lease was 1.2 s, and two stores of three members shared two cores with a compiler.
+//!
+//! | fault | direct | behind haproxy | with a `KAFKA NONE` member |
+//! |---|---|---|---|
+//! | one link, in one direction or both | 0.3 | 3.4 | 3.0 |
+//! | one link drops large packets | 0.3 | 2.8 | 2.9 |
+//! | both links of a member, in any directions | 4.0 | 4.4 | 4.2 |
+//! | both links of a member drop large packets | 3.2 | 4.3 | 3.2 |
+//! | a member's new connections fail | 0.1 | 0.2 | 0.2 |
+//! | a member's open connections are forgotten | 3.3 | 3.4 | 3.3 |
+//! | a member cannot connect to any other member | 2.6 | 3.7 | 2.5 |
+//! | no other member can connect to a member | 2.1 | 5.1 | 6.5 |
+//!
+//! On a host with saturated CPUs, the longest pause was 9.8 s. After a period without any majority, clients needed up
+//! to 10 s more, or 13 s on that host.
 
 use super::network::{BALANCER, LINKS_OF_FIRST, Network, clients_with};
 use harness::firewall::Loss::{self, Everything, LargePackets, NewConnections, OpenConnections};
