@@ -383,7 +383,7 @@ pub struct Script {
 
     /// Run this script and print its results.
     ///
-    /// A READ runs to its end, or to its LIMIT, which is 100 by default. For example, to find a key:
+    /// A READ runs to its end, or to its LIMIT, which is 100 by default on a terminal. For example, to find a key:
     /// tessaridb --format json -e "READ FROM shop.orders.payments WHERE key = 'c-17' LIMIT 1000"
     #[arg(short = 'e', long = "execute", value_name = "SCRIPT", conflicts_with = "file")]
     pub execute: Option<String>,
