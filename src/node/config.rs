@@ -40,6 +40,8 @@ use storage::wal::WalConfig;
 use values::{address, bare_addresses, database, parameter, rack, size, user};
 use zeroize::Zeroizing;
 
+const MONITORING: &str = "Metrics and logs";
+
 /// A durable, clustered message store that unchanged Kafka clients use as their broker.
 ///
 /// With --serve, --kafka or --resp it runs as a node; otherwise it runs TessariQL on the store at PATH, or on a node
@@ -89,32 +91,23 @@ pub struct Config {
     pub node_id: Option<storage::ids::NodeId>,
 
     /// Export the metrics of topics and consumer groups per partition.
-    #[arg(long, env = "TESSARIDB_METRICS_PARTITIONS")]
+    #[arg(long, env = "TESSARIDB_METRICS_PARTITIONS", help_heading = MONITORING)]
     pub metrics_partitions: bool,
 
     /// The maximum number of time series in each metric of topics or groups [default: 1000, or 10000 with
     /// --metrics-partitions]
     #[arg(long, env = "TESSARIDB_METRICS_MAX_SERIES", value_name = "COUNT")]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = MONITORING)]
     pub metrics_max_series: Option<u32>,
 
     /// Format of log lines.
-    #[arg(
-        long,
-        value_enum,
-        value_name = "FORM",
-        env = "TESSARIDB_LOG_FORMAT",
-        default_value = "text"
-    )]
+    #[arg(long, value_enum, value_name = "FORM", env = "TESSARIDB_LOG_FORMAT")]
+    #[arg(default_value = "text", help_heading = MONITORING)]
     pub log_format: LogFormat,
 
     /// Log level: error, warn, info, debug, trace, or a filter such as info,openraft=error,kafka=debug.
-    #[arg(
-        long,
-        value_name = "FILTER",
-        env = "TESSARIDB_LOG",
-        default_value = "info,openraft=error"
-    )]
+    #[arg(long, value_name = "FILTER", env = "TESSARIDB_LOG")]
+    #[arg(default_value = "info,openraft=error", help_heading = MONITORING)]
     pub log: String,
 
     /// The value of each flag, without credentials, for a support bundle.
@@ -157,8 +150,8 @@ pub struct Listen {
     #[arg(long = "resp", value_name = "HOST:PORT", env = "TESSARIDB_RESP", value_parser = address)]
     pub resp: Option<String>,
 
-    /// Addresses or networks of load balancers, such as 10.0.0.5,10.1.0.0/24. Their connections to the client ports
-    /// must begin with a PROXY header (version 1 or 2), which names the real client.
+    /// Addresses or networks of load balancers that use the PROXY protocol, such as 10.0.0.5,10.1.0.0/24. Their
+    /// connections to the client ports must begin with its header (version 1 or 2), which names the real client.
     #[arg(long, value_name = "ADDRESS,..", env = "TESSARIDB_PROXY_PROTOCOL_FROM", value_delimiter = ',',
           value_parser = values::network)]
     pub proxy_protocol_from: Vec<ipnet::IpNet>,

@@ -42,7 +42,7 @@ pub struct Limits {
           value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
     pub max_unauthenticated: usize,
 
-    /// Timeout in seconds for the TLS handshake. On the Kafka and RESP ports, it also covers authentication.
+    /// Timeout in seconds for the TLS handshake and, on the Kafka and RESP ports, for authentication.
     #[arg(long, value_name = "SECONDS", env = "TESSARIDB_AUTHENTICATION_SECONDS",
           default_value_t = PortLimits::default().authentication.as_secs(), hide_short_help = true,
           value_parser = clap::value_parser!(u64).range(1..=600))]

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "TLS")]
 pub struct Tls {
-    /// Certificate chain (PEM file). Enables TLS on the client ports. Reloaded when the file changes, and on SIGHUP.
+    /// Use TLS on the client ports, with this certificate chain (PEM file). Reloaded when the file changes, and on
+    /// SIGHUP.
     #[arg(long, value_name = "FILE", env = "TESSARIDB_TLS_CERT", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
 
