@@ -68,7 +68,7 @@ metrics! {
         build_info: ByLabel<Gauge>,
         /// Time since the node started.
         uptime_seconds: Gauge<f64, AtomicU64>,
-        /// Free bytes on the disk of the data directory.
+        /// Free bytes on the disk of the data directory, less what the next checkpoints will take.
         disk_free_bytes: Gauge,
         /// 1 while a volume of the data directory is at least as full as --disk-warning-percent.
         disk_almost_full: Gauge,
@@ -86,14 +86,13 @@ metrics! {
         disk_slow: Gauge,
         /// Bytes that the scrubber has yet to verify in its current round.
         scrub_remaining_bytes: Gauge,
-        /// Expiry time of the certificate for clients, and of the certificate between members (or of its CA, if that
-        /// expires first).
+        /// Expiry time of a certificate. Between members, that of its CA counts if it is earlier.
         certificate_expiry_timestamp_seconds: ByLabel<Gauge>,
         /// Size of the write-ahead log, from the oldest entry that is still needed.
         write_ahead_log_bytes: Gauge,
         /// Time that a write to the write-ahead log takes, without its sync.
         write_ahead_log_write_seconds: Durations,
-        /// Time that a sync of the write-ahead log takes.
+        /// Time that a sync of the write-ahead log takes. Each append waits for a write and a sync.
         write_ahead_log_sync_seconds: Durations,
         /// Memory in use, by budget.
         memory_used_bytes: ByLabel<Gauge>,
@@ -167,7 +166,7 @@ metrics! {
 
     /// Metrics of the broker. The leader of a partition counts its appends and reads.
     BrokerMetrics {
-        /// Bytes of record batches appended, in the size that the producer sent.
+        /// Bytes appended as a leader, in the size that the producer sent.
         appended_bytes: Counter,
         /// Bytes that compaction removed from this member's partitions.
         compaction_removed_bytes: Counter,
@@ -183,9 +182,9 @@ metrics! {
         repaired_segments: Counter,
         /// Bytes that repairs fetched from other replicas.
         repair_fetched_bytes: Counter,
-        /// Records appended.
+        /// Records appended as a leader.
         appended_records: Counter,
-        /// Batches appended.
+        /// Batches appended as a leader.
         appended_batches: Counter,
         /// Duplicate batches of idempotent producers, acknowledged but not stored again.
         duplicate_batches: Counter,
@@ -197,12 +196,11 @@ metrics! {
         queue_acquisitions: Counter,
         /// Bytes read for clients. Bytes count again if a fetch waits for more records and then repeats its read.
         read_bytes: Counter,
-        /// Reads of records that this member sent to the leader, although it has a replica.
+        /// Reads of records that this member sent to the leader although it has a replica, usually one that is behind.
         follower_read_fallbacks: Counter,
         /// Bytes of appends that are not acknowledged yet.
         append_in_flight_bytes: Gauge,
-        /// Time from an append to its acknowledgement by a majority. Measured by the member that the client is
-        /// connected to.
+        /// Time from an append to its acknowledgement, for all protocols. The client's member measures it.
         append_seconds: Durations,
     }
 
@@ -210,14 +208,13 @@ metrics! {
     TopicMetrics {
         /// Records appended to a topic, in partitions that this member leads.
         topic_appended_records: ByName<Counter>,
-        /// Bytes appended to a topic's partitions that this member leads. Batches count with the size in which the
-        /// producer sent them.
+        /// Bytes appended to a topic, in partitions that this member leads, as the producer sent them.
         topic_appended_bytes: ByName<Counter>,
         /// Bytes read from a topic, in partitions that this member leads.
         topic_read_bytes: ByName<Counter>,
         /// Bytes that a topic takes on this member's disk.
         topic_size_bytes: ByName<Gauge>,
-        /// Topics that get no per-topic metrics, because the number of topics exceeds the limit for these metrics.
+        /// Topics without metrics of their own, because of --metrics-max-series.
         topics_left_out: Gauge,
     }
 
@@ -228,7 +225,7 @@ metrics! {
         group_lag_records: ByName<Gauge>,
         /// Non-empty groups that this member coordinates, by type (classic, consumer, share) and state.
         groups: ByName<Gauge>,
-        /// Groups that get no per-group metrics, because the number of groups exceeds the limit for these metrics.
+        /// Groups without metrics of their own, because of --metrics-max-series.
         groups_left_out: Gauge,
         /// Records that wait for a worker, in the queues of the databases that this member coordinates.
         queue_waiting_records: ByName<Gauge>,
@@ -244,7 +241,7 @@ metrics! {
 
     /// Metrics of authentication and quotas.
     AuthMetrics {
-        /// Authentication attempts with a password, by outcome.
+        /// Authentication attempts, by outcome.
         authentications: ByLabel<Counter> = counters("outcome", &["good", "refused", "throttled", "busy"]),
         /// Requests after which a client was throttled, by the quota that it exceeded.
         throttled_requests: ByLabel<Counter> = counters("quota", &["write", "read"]),
@@ -254,7 +251,7 @@ metrics! {
     PortMetrics {
         /// Connections open.
         connections: Gauge,
-        /// Connections in their TLS handshake, or not authenticated although the store has users.
+        /// Connections in their TLS handshake, and those of Kafka and Redis clients that have yet to authenticate.
         connections_unauthenticated: Gauge,
         /// Connections accepted.
         connections_accepted: Counter,
@@ -268,7 +265,7 @@ metrics! {
 
     /// Metrics of the requests on the Kafka port. Their names begin with `kafka`.
     KafkaMetrics {
-        /// Time from a request's arrival to the end of its response, including the time a fetch waits.
+        /// Time from a request's arrival to the end of its response, including the wait of Fetch and JoinGroup.
         request_seconds: ByLabel<Durations>,
         /// Error codes in responses to clients, by API and error. Each partition, topic or group with an error counts.
         errors: ByName<Counter> = failover_errors(),
@@ -511,18 +508,17 @@ mod tests {
     #[test]
     fn every_metric_has_a_help_text_and_is_documented() {
         let text = all();
-        let docs = include_str!("../../docs/operate/operations.md");
+        let docs = include_str!("../../docs/reference/metrics.md");
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let mut count = 0;
         for (name, kind) in types.filter_map(|line| line.split_once(' ')) {
             let help = format!("# HELP {name} ");
             let help = text.lines().find_map(|line| line.strip_prefix(&help));
             assert!(help.is_some_and(|help| help.len() > 10), "{name}: {help:?}");
-            let short = name.trim_start_matches("tessaridb_");
             let suffix = if kind == "counter" { "_total" } else { "" };
             assert!(
-                docs.contains(&format!("`{short}{suffix}`")),
-                "{short}{suffix} is not documented"
+                docs.contains(&format!("`{name}{suffix}`")),
+                "{name} is not documented: give it a series in tests/it/operations/reference/metrics.rs"
             );
             count += 1;
         }

@@ -17,6 +17,7 @@ mod paused_log;
 mod pipe;
 mod proto_formats;
 mod proxies;
+mod reference;
 mod scripts;
 mod setup;
 mod shell;

@@ -85,7 +85,7 @@ impl Default for Metrics {
             in_flight: add(r, "in_flight", "Deliveries in flight"),
             buffered_bytes: add(r, "buffered_bytes", "Memory of records that are not finished"),
             blocked_keys: add(r, "blocked_keys", "Keys that wait behind a failed record"),
-            breaker_open: add(r, "breaker_open", "1 while the run accepts no records"),
+            breaker_open: add(r, "breaker_open", "1 while the handler accepts no records"),
             ready: add(r, "ready", "1 while /ready succeeds"),
             log_dropped_lines: add(r, "log_dropped_lines", "Log lines that standard error did not take"),
             skipped: add(r, "skipped", "Records that an earlier owner had finished"),

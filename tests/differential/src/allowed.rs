@@ -1,11 +1,9 @@
 //! The accepted differences, each with its reason. `docs/reference/compatibility.md` is generated from them.
 
 use crate::compare::Difference;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde::Deserialize;
-use std::fmt::Write;
 use std::fs;
-use std::path::{Path, PathBuf};
 
 /// Why a difference is accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -149,113 +147,42 @@ pub fn judge(rows: &[Row], differences: &[Difference]) -> Judgement {
     judgement
 }
 
-/// Path of the generated document.
-pub fn document_path() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/compatibility.md")
-}
+/// The start of the document.
+const INTRODUCTION: &str = "\
+# Differences from Apache Kafka
 
-/// The requests of Kafka's brokers that tessaridb does not serve.
-const NOT_SERVED: &str = "\
-| requests that are not served | instead |
+Unmodified Kafka clients work with tessaridb. This page lists the responses that differ from Apache Kafka 4.4.0, and
+[another](kafka-requests.md) the requests and versions that are served.
+
+| feature of Kafka | here |
 |---|---|
-| AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, WriteTxnMarkers, TxnOffsetCommit, DescribeTransactions, \
-ListTransactions, DescribeProducers | idempotent producers |
-| AlterUserScramCredentials; CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken, \
-DescribeDelegationToken | `DEFINE USER` |
-| AlterPartitionReassignments, AlterReplicaLogDirs | the store places its replicas |
-| AddRaftVoter, RemoveRaftVoter, UnregisterBroker | `DEFINE REPLICA` and `DROP REPLICA` |
-| UpdateFeatures | the [store version](../operate/upgrade.md) is raised automatically |
-| DescribeTopicPartitions | clients fall back to Metadata |
-| ListConfigResources, GetTelemetrySubscriptions, PushTelemetry | |
-| all requests of streams groups | consumer groups |
-| requests between Kafka's brokers and controllers | |
+| produce, fetch, idempotent producers, consumer groups of both protocols, admin clients | yes |
+| SASL | PLAIN |
+| transactions, streams groups | no |
+| automatic topic creation | with `--kafka-auto-create` |
+| topic names with dots | with `--kafka-plain-names` |
+| [log compaction](../use/compaction.md) | yes |
+
+To find the differences, both servers get the same requests in each served version, and odd values in each field.
+Generated ids, times, addresses, leader epochs, the text of errors and the order of elements are not compared.
+
+<!-- Generated from tests/differential/differences.json. CONTRIBUTING.md says how to renew this page. -->
 ";
 
-/// Generates the document for `rows`.
-pub fn document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<String> {
-    let mut text = String::new();
-    writeln!(
-        text,
-        "# Differences from Apache Kafka\n\n\
-         Unmodified Kafka clients work with tessaridb. This page lists the requests that are not served, and the \
-         responses that differ from Apache Kafka 4.4.0.\n\n\
-         | feature of Kafka | here |\n\
-         |---|---|\n\
-         | produce, fetch, idempotent producers, consumer groups of both protocols, admin clients | yes |\n\
-         | SASL | PLAIN |\n\
-         | transactions, streams groups | no |\n\
-         | automatic topic creation | with `--kafka-auto-create` |\n\
-         | topic names with dots | with `--kafka-plain-names` |\n\
-         | [log compaction](../use/compaction.md) | yes |\n\n\
-         {NOT_SERVED}\n\
-         Each difference has a reason: the store's own model, or harm that Kafka's way does to data or to clients.\n\n\
-         The differences were found with {exchanges} steps in {scenarios} scenarios. Both servers get the same bytes. \
-         The hand-written scenarios\n\
-         cover the served requests in each version, and the habits of clients in other languages. Their responses are \
-         compared field by field,\n\
-         except for generated ids, times, addresses, leader epochs, the text of error messages, and the order of \
-         elements.\n\
-         The scenarios about names, lists, creation and settings run a second time with plain names and \
-         auto-creation.\n\n\
-         The scenarios `odd_*` are generated. They send odd values in each field of each served request, in its oldest \
-         and newest version:\n\
-         null, empty, negative, extreme, not UTF-8, repeated, and unknown tags. They compare whether the connection \
-         survives, the error codes,\n\
-         and what a later read returns.\n\n\
-         This page is generated from `tests/differential/differences.json`: `cargo run -p differential -- document`."
-    )?;
-    let headings = [
+/// The text of `docs/reference/compatibility.md` for `rows`.
+pub fn document(rows: &[Row]) -> String {
+    let mut text = INTRODUCTION.to_owned();
+    for (kind, heading) in [
         (Kind::Contract, "Different by design"),
         (Kind::Field, "Stricter than Kafka, to protect producers and consumers"),
         (Kind::KafkaBug, "Bugs in Kafka"),
         (Kind::AsKafka, "The same as Kafka, although clients would need more"),
-    ];
-    for (kind, heading) in headings {
-        let chosen: Vec<&Row> = rows.iter().filter(|row| row.kind == kind).collect();
-        if chosen.is_empty() {
-            continue;
-        }
-        writeln!(text, "\n## {heading}")?;
-        for row in chosen {
-            if row.covers.is_empty() {
-                writeln!(text, "\n**{}.** {}", row.title, row.reason)?;
-                continue;
-            }
-            // A pattern for all scenarios names none.
-            let named = row
-                .covers
-                .iter()
-                .map(|cover| cover.scenario.as_str())
-                .filter(|name| *name != "*");
-            let mut scenarios: Vec<String> = named.map(|name| format!("`{name}`")).collect();
-            if row.covers.iter().any(|cover| cover.scenario == "*") {
-                scenarios.push("several scenarios".to_owned());
-            }
-            scenarios.sort();
-            scenarios.dedup();
-            writeln!(
-                text,
-                "\n**{}.** {} Seen in {} fields of {}.",
-                row.title,
-                row.reason,
-                row.differences,
-                scenarios.join(", ")
-            )?;
-        }
+    ] {
+        text += &format!("\n## {heading}\n");
+        let chosen = rows.iter().filter(|row| row.kind == kind);
+        text.extend(chosen.map(|row| format!("\n**{}.** {}\n", row.title, row.reason)));
     }
-    Ok(text)
-}
-
-/// Fails unless the document on disk matches `rows`.
-pub fn check_document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<()> {
-    let path = document_path();
-    let kept = fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
-    ensure!(
-        kept == document(rows, scenarios, exchanges)?,
-        "{} is out of date: cargo run -p differential -- document",
-        path.display()
-    );
-    Ok(())
+    text
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
-//! `differential record | check | compare | replay | document [scenario..]`.
+//! `differential record | check | compare | replay [scenario..]`.
 //!
 //! - `record` runs Apache Kafka and writes its responses to `recorded/`.
 //! - `check` runs Apache Kafka and compares its responses with the recording. They must be equal.
 //! - `compare` runs both servers; `replay` runs tessaridb and uses the recorded responses of Kafka.
-//! - `document` generates `docs/reference/compatibility.md`.
 //!
 //! Kafka's jars are expected in `$KAFKA_HOME` (default `target/kafka`), and downloaded with Maven if missing.
 //! The tessaridb program is `$TESSARIDB` (default `target/debug/tessaridb`).
@@ -11,7 +10,7 @@
 use anyhow::{Context, Result, bail};
 use differential::kafka::Kafka;
 use differential::scenarios::{Scenario, Setup};
-use differential::{allowed, recording, run};
+use differential::{recording, run};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -29,9 +28,7 @@ fn main() -> ExitCode {
 
 fn modes() -> Result<bool> {
     let mut arguments = std::env::args().skip(1);
-    let mode = arguments
-        .next()
-        .context("record, check, compare, replay or document?")?;
+    let mode = arguments.next().context("record, check, compare or replay?")?;
     let filters: Vec<String> = arguments.collect();
     let chosen = run::chosen(&filters);
     match mode.as_str() {
@@ -63,14 +60,6 @@ fn modes() -> Result<bool> {
         }
         "compare" => replay(&on_kafka(&chosen)?),
         "replay" => replay(&run::recorded(&chosen)?),
-        "document" => {
-            let recorded = run::recorded(&chosen)?;
-            let exchanges = recorded.values().map(Vec::len).sum();
-            let path = allowed::document_path();
-            fs::create_dir_all(path.parent().unwrap_or_else(|| Path::new(".")))?;
-            fs::write(&path, allowed::document(&allowed::rows()?, recorded.len(), exchanges)?)?;
-            Ok(true)
-        }
         other => bail!("unknown mode {other}"),
     }
 }

@@ -2,7 +2,7 @@
 //! does a reason without a difference.
 
 use differential::scenarios::Setup;
-use differential::{allowed, recording, run};
+use differential::{recording, run};
 use harness::paths;
 
 const ADVICE: &str = "see above: cargo run -p differential -- replay";
@@ -25,7 +25,6 @@ fn responses_are_kafkas_or_differ_for_a_reason() {
         run::replay(paths::broker(), Setup::Declared, &kafka).unwrap(),
         "{ADVICE}"
     );
-    allowed::check_document(&allowed::rows().unwrap(), chosen.len(), exchanges).unwrap();
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! The metrics of a node, as Prometheus reads them.
 
+use crate::support::docs::{code, page, read};
 use crate::support::requests::{batch, create, produce_one};
+use harness::certificates::Certificates;
 use harness::cluster::Cluster;
 use harness::daemon::free_port;
 use harness::http::http_get;
@@ -131,9 +133,13 @@ fn each_member_reports_the_series_that_another_leaves_out() {
 #[test]
 #[ignore = "needs apt"]
 fn prometheus_reads_the_metrics() {
-    let program = Command::new(unpacked(&["prometheus"]).join("usr/bin/prometheus"));
     let node = node(&[]);
-    let prometheus = Prometheus::start(program, node.http);
+    let settings = format!(
+        "global: {{scrape_interval: 1s}}\nrule_files: [alerts.yml]\nscrape_configs:\n  - job_name: tessaridb\n    \
+         static_configs: [{{targets: ['127.0.0.1:{}']}}]\n",
+        node.http
+    );
+    let prometheus = Prometheus::start(&[("prometheus.yml", &settings)]);
     let group = r#""group":"a \"b\"""#;
     until("the lag is there", || {
         let lag = prometheus.query("tessaridb_group_lag_records");
@@ -156,7 +162,35 @@ fn prometheus_reads_the_metrics() {
     assert_eq!(value(&node, topic), None);
 }
 
-/// Prometheus with the alert rules from deploy/, which reads the metrics of one node each second.
+#[test]
+#[ignore = "needs apt"]
+fn the_example_for_prometheus_works_with_tls_and_users() {
+    let mut node = node(&[]);
+    let page = page("reference/metrics.md");
+    let commands = code(&page, "sh");
+    node.script("DEFINE USER root ROLE owner PASSWORD 'the first password'");
+    let statement = commands.split('"').nth(1).expect("a statement");
+    node.script_as("root", "the first password", statement);
+    let certificates = Certificates::make();
+    node.terminate();
+    node.add_tls(&certificates);
+    node.restart();
+
+    let example = code(&page, "yaml").replace("15s", "1s");
+    let (before, targets) = example.split_once("'127.0.0.1:9080'").expect("the members");
+    let (_, after) = targets.split_once(']').expect("a list");
+    let (after, _) = after.split_once("  - job_name:").expect("the job for connectors");
+    let prometheus = Prometheus::start(&[
+        ("prometheus.yml", &format!("{before}'127.0.0.1:{}']{after}", node.http)),
+        ("prometheus.password", "a long password\n"),
+        ("pki/ca.pem", &read(certificates.path("ca.pem").as_ref())),
+    ]);
+    until("the lag is there", || {
+        prometheus.query("tessaridb_group_lag_records").contains("\"2\"]")
+    });
+}
+
+/// Prometheus with the alert rules from deploy/.
 struct Prometheus {
     child: Child,
     port: u16,
@@ -164,17 +198,18 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    fn start(mut command: Command, node: u16) -> Self {
+    /// `files` are the names and contents of `prometheus.yml`, and of the files that it needs.
+    fn start(files: &[(&str, &str)]) -> Self {
+        let mut command = Command::new(unpacked(&["prometheus"]).join("usr/bin/prometheus"));
         let dir = tempfile::tempdir().expect("a temporary directory");
         let port = free_port();
         let config = dir.path().join("prometheus.yml");
-        let alerts = paths::root().join("deploy/alerts.yml");
-        let settings = format!(
-            "global: {{scrape_interval: 1s}}\nrule_files: ['{}']\nscrape_configs:\n  - job_name: tessaridb\n    \
-             static_configs: [{{targets: ['127.0.0.1:{node}']}}]\n",
-            alerts.display()
-        );
-        std::fs::write(&config, settings).expect("a file");
+        let alerts = read(&paths::root().join("deploy/alerts.yml"));
+        for (name, content) in files.iter().copied().chain([("alerts.yml", alerts.as_str())]) {
+            let file = dir.path().join(name);
+            std::fs::create_dir_all(file.parent().expect("a directory")).expect("a directory");
+            std::fs::write(file, content).expect("a file");
+        }
         let log = File::create(dir.path().join("log")).expect("a log");
         command
             .arg(format!("--config.file={}", config.display()))
