@@ -1,7 +1,7 @@
 //! The ids by which Redis clients know records. An id consists of a time that never decreases within a partition, and
 //! the record's offset plus one.
 //!
-//! [`partition_log::AppendClock`] explains the time. All functions that take a log may block on the disk.
+//! [`partition_log::AppendClock`] explains the time. The functions that take a log may block on the disk.
 
 use crate::StoredBatch;
 use crate::reads::local::storage;
@@ -112,18 +112,30 @@ pub(crate) fn id_ms_before(log: &PartitionLog, end: Offset) -> Option<i64> {
     stored.or_else(|| is_last.then(|| clock.id_ms(end - 1, clock.last_ms)))
 }
 
+/// Like [`first_from`], for the ids that clients nearly always pass: that of a record or its successor, the smallest
+/// and the largest. `None` for any other id, or if the answer needs the disk.
+pub(crate) fn first_from_cache(log: &PartitionLog, id: EntryId) -> Option<Offset> {
+    match id.ms {
+        0 => return Some(log.log_start()),
+        u64::MAX => return Some(log.log_end()),
+        _ => {}
+    }
+    let offset = offset_of(id)?;
+    let has_time =
+        |at| log.has_cached_time(at) && matches!(id_ms_at(log, at), Ok(Some(ms)) if entry_id(ms, at).ms == id.ms);
+    (has_time(offset - 1) || has_time(offset)).then_some(offset)
+}
+
 /// The offset of the first record whose Redis entry id is at least `id`. Returns the log end if there is no such
 /// record.
 pub(crate) fn first_from(log: &PartitionLog, id: EntryId) -> Result<Offset, ReadError> {
-    let (mut low, mut high) = log.bounds();
-    match id.ms {
-        0 => return Ok(low),
-        u64::MAX => return Ok(high),
-        _ => {}
+    if let Some(offset) = first_from_cache(log, id) {
+        return Ok(offset);
     }
+    let (mut low, mut high) = log.bounds();
     let is_below = |offset| id_ms_at(log, offset).map(|found| found.is_none_or(|ms| entry_id(ms, offset) < id));
-    // Clients nearly always pass a record's exact id, or only a time. So guess the offset from the id's sequence part,
-    // or else from its time. Probing around the guess usually avoids the binary search.
+    // Guess the offset from the id's sequence part, or else from its time. Probing around the guess usually avoids the
+    // binary search.
     let by_time = || log.offset_since(id.ms.try_into().ok()?).ok()?;
     let guess = offset_of(id)
         .filter(|offset| *offset <= high)

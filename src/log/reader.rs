@@ -331,12 +331,28 @@ impl PartitionLog {
         if view.is_cold {
             return false;
         }
-        let is_cached = |kind, (from, to): (u64, u64)| {
-            let file = self.shared.files.opened(self.file(view.id, kind));
-            file.is_some_and(|file| file.is_cached(from, to.saturating_sub(from)))
-        };
+        let is_cached = |kind, range| self.is_cached(view, kind, range);
         let index_is_cached = view.index_range().is_none_or(|range| is_cached(FileKind::Index, range));
         index_is_cached && is_cached(FileKind::Segment, self.segment_range(view, bytes))
+    }
+
+    /// Whether the log has this offset, and the time of its Redis id is likely to be found without the disk.
+    pub fn has_cached_time(&self, offset: Offset) -> bool {
+        let view = {
+            let state = self.state.lock();
+            let is_simple = (state.log_start..state.log_end).contains(&offset) && state.clock.setbacks.is_empty();
+            is_simple.then(|| state.view(offset)).flatten()
+        };
+        view.is_some_and(|view| {
+            let is_pending = view.pending.first().is_some_and(|entry| entry.offset <= offset);
+            let index = (FILE_HEADER, FILE_HEADER + view.indexed * ENTRY_LEN as u64);
+            is_pending || self.is_cached(&view, FileKind::Index, index)
+        })
+    }
+
+    fn is_cached(&self, view: &SegmentView, kind: FileKind, (from, to): (u64, u64)) -> bool {
+        let file = self.shared.files.opened(self.file(view.id, kind));
+        file.is_some_and(|file| file.is_cached(from, to.saturating_sub(from)))
     }
 
     /// The start and end byte positions in the segment file that a read of `bytes` bytes may touch. The read begins at

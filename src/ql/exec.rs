@@ -16,6 +16,7 @@ mod copy_group;
 mod declare;
 mod detached_groups;
 mod diagnostics;
+mod document_batches;
 mod drop_group;
 mod explain;
 mod failure;
@@ -52,6 +53,7 @@ mod tests;
 
 pub use append::{MessageWriter, too_large};
 pub use diagnostics::DiagnosticsReport;
+pub use document_batches::{DocumentBatches, EncodedMessage};
 pub use info::KafkaListener;
 pub use leader_retry::{retry_without_leader, with_commit_timeout};
 pub use load::{CpuLoad, DiskLoad, LinkLoad, LoadReport};

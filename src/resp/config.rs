@@ -20,7 +20,7 @@ pub struct RespConfig {
     pub reply_bytes: usize,
     /// Maximum size of the commands between MULTI and EXEC. Default 16 MiB.
     pub transaction_bytes: usize,
-    /// Maximum number of XADDs in flight per connection. Default 64, minimum 1.
+    /// Maximum number of writes in flight per connection. XADDs that arrive together are one write. Default 64.
     pub pipeline: usize,
 }
 

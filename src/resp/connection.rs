@@ -5,8 +5,8 @@
 //!                                      \--other--> run once nothing is pending -------+
 //! ```
 //!
-//! XADDs are pipelined. Any other command runs only when all earlier commands have completed, so that it sees their
-//! effects.
+//! XADDs are pipelined, and those that arrive together are submitted together. Any other command runs only when all
+//! earlier commands have completed, so that it sees their effects.
 
 use super::call::{RespContext, RespPeer, RespSession};
 use super::command_metrics::count_done;
@@ -17,6 +17,7 @@ use super::errors::RespError;
 use super::reply::Reply;
 use super::table::CommandKind;
 use super::transaction::Transaction;
+use super::write::{Xadd, append};
 use bytes::{BufMut, BytesMut};
 use cluster::catalog::QuotaKind;
 use cluster::lease::Origin;
@@ -33,9 +34,12 @@ use std::task::Poll;
 use std::time::Instant;
 use tls::ClientStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::task::unconstrained;
 
 /// A connection may buffer this many bytes of input without acquiring memory from the port's budget for requests.
 pub(super) const READ_AHEAD_BYTES: usize = 8 << 10;
+/// XADDs are submitted together, up to this many bytes. A read of one entry loads its whole batch.
+const GATHER_BYTES: usize = 32 << 10;
 /// Completed replies are written together, up to this many bytes.
 const WRITE_BATCH_BYTES: usize = 64 << 10;
 
@@ -58,11 +62,18 @@ pub(crate) enum RespEnd {
     Late,
 }
 
-/// An XADD that is in flight.
+/// XADDs that are checked, but not submitted yet. The connection submits them before it waits for anything.
+#[derive(Default)]
+struct Gathered {
+    commands: Vec<Xadd>,
+    running: Vec<(CommandStart, BytePermit)>,
+    bytes: usize,
+}
+
+/// XADDs that were submitted together, and are in flight.
 struct PendingAppend {
-    response: BoxFuture<'static, Reply>,
-    start: CommandStart,
-    _permit: BytePermit,
+    replies: BoxFuture<'static, Vec<Reply>>,
+    running: Vec<(CommandStart, BytePermit)>,
 }
 
 /// Which command is running and when it started, for the metrics.
@@ -88,6 +99,7 @@ pub(crate) async fn serve(
         buffer: BytesMut::new(),
         buffer_size: READ_AHEAD_BYTES,
         part: BytePermit::default(),
+        gathered: Gathered::default(),
         pending: VecDeque::new(),
         out: Vec::new(),
         refusal: None,
@@ -118,6 +130,7 @@ struct RespConnection<'s> {
     buffer_size: usize,
     /// Memory permits for the part of `buffer` beyond [`READ_AHEAD_BYTES`].
     part: BytePermit,
+    gathered: Gathered,
     pending: VecDeque<PendingAppend>,
     out: Vec<u8>,
     /// Set if the connection closes because its newly authenticated user already has too many connections.
@@ -152,7 +165,10 @@ impl RespConnection<'_> {
                         if self.buffer.len() >= READ_AHEAD_BYTES {
                             self.wait_for_quota(LOADS_AND_STORES).await?;
                         }
-                        break;
+                        // The rest of a pipeline may have arrived already.
+                        if self.gathered.commands.is_empty() || self.read().now_or_never().unwrap_or(Ok(0))? == 0 {
+                            break;
+                        }
                     }
                     Err(malformed) => {
                         self.reply_to_all().await?;
@@ -166,6 +182,7 @@ impl RespConnection<'_> {
                     }
                 }
             }
+            self.submit().await?;
             self.flush().await?;
             if let Some(end) = self.reason_to_end() {
                 self.reply_to_all().await?;
@@ -296,13 +313,13 @@ impl RespConnection<'_> {
         self.while_replying(peer.budget().memory.grow(&mut permit, weight))
             .await?;
         if request.is_append() {
-            let response = self.while_replying(dispatch::begin(peer, &request)).await?;
-            peer.charge();
-            self.pending.push_back(PendingAppend {
-                response,
-                start,
-                _permit: permit,
-            });
+            let command = self.while_replying(dispatch::prepare_append(peer, &request)).await?;
+            self.gathered.commands.push(command);
+            self.gathered.running.push((start, permit));
+            self.gathered.bytes += request.command.size();
+            if self.gathered.bytes >= GATHER_BYTES {
+                self.submit().await?;
+            }
             return Ok(());
         }
         self.reply_to_all().await?;
@@ -422,9 +439,31 @@ impl RespConnection<'_> {
         Ok(Some(running.await))
     }
 
-    /// Awaits `work`, and meanwhile keeps replying to pending XADDs. Otherwise `work` could wait forever for memory
+    /// Submits the gathered XADDs, which fixes their order.
+    async fn submit(&mut self) -> io::Result<()> {
+        let Gathered { commands, running, .. } = std::mem::take(&mut self.gathered);
+        if !commands.is_empty() {
+            let peer = self.peer;
+            let replies = self.beside_pending(append(&peer.shared, commands)).await?;
+            peer.charge();
+            self.pending.push_back(PendingAppend { replies, running });
+        }
+        Ok(())
+    }
+
+    /// Awaits `work`, and meanwhile keeps replying to earlier XADDs. Otherwise `work` could wait forever for memory
     /// that these XADDs release only with their replies.
     async fn while_replying<F: Future>(&mut self, work: F) -> io::Result<F::Output> {
+        let mut work = pin!(work);
+        // Tokio's budget must not make the work seem to wait, which would cut the batches short.
+        if let Some(output) = unconstrained(&mut work).now_or_never() {
+            return Ok(output);
+        }
+        self.submit().await?;
+        self.beside_pending(work).await
+    }
+
+    async fn beside_pending<F: Future>(&mut self, work: F) -> io::Result<F::Output> {
         let activity = self.activity.clone();
         let work = pin!(work);
         let mut work = pin!(activity.watching_disconnect(work));
@@ -443,13 +482,15 @@ impl RespConnection<'_> {
         }
     }
 
-    /// Buffers `reply`, which belongs to the first pending XADD, and the replies of the following XADDs that are
+    /// Buffers `replies`, which belong to the first pending XADDs, and the replies of the following XADDs that are
     /// already complete.
-    fn push_reply(&mut self, reply: Reply) {
-        let mut next = Some(reply);
-        while let Some(reply) = next.take() {
+    fn push_reply(&mut self, replies: Vec<Reply>) {
+        let mut next = Some(replies);
+        while let Some(replies) = next.take() {
             let Some(first) = self.pending.pop_front() else { return };
-            self.done(&first.start, reply);
+            for ((start, _permit), reply) in first.running.into_iter().zip(replies) {
+                self.done(&start, reply);
+            }
             if self.out.len() < WRITE_BATCH_BYTES && !self.pending.is_empty() {
                 next = front(&mut self.pending).now_or_never();
             }
@@ -458,6 +499,7 @@ impl RespConnection<'_> {
 
     /// Waits for all pending XADDs, and replies to them.
     async fn reply_to_all(&mut self) -> io::Result<()> {
+        self.submit().await?;
         while !self.pending.is_empty() {
             let reply = self.activity.watching_disconnect(front(&mut self.pending)).await;
             self.push_reply(reply);
@@ -521,10 +563,10 @@ fn reserve_for_read(buffer: &mut BytesMut, bytes: usize) {
     }
 }
 
-/// Resolves with the reply to the first pending XADD, which stays in the queue.
-fn front(pending: &mut VecDeque<PendingAppend>) -> impl Future<Output = Reply> + '_ {
+/// Resolves with the replies to the first pending XADDs, which stay in the queue.
+fn front(pending: &mut VecDeque<PendingAppend>) -> impl Future<Output = Vec<Reply>> + '_ {
     poll_fn(|cx| match pending.front_mut() {
-        Some(first) => first.response.poll_unpin(cx),
+        Some(first) => first.replies.poll_unpin(cx),
         None => Poll::Pending,
     })
 }

@@ -9,12 +9,11 @@ use super::keys::shown;
 use super::reply::Reply;
 use super::table::{CommandKind, CommandRow, find};
 use super::transaction::{self, Transaction};
-use super::write::{append, xadd, xtrim};
+use super::write::{Xadd, xadd, xtrim};
 use super::xread::{XreadArguments, xread};
 use super::{barrier, groups, locks, read, session};
 use cluster::catalog::QuotaKind;
 use futures::FutureExt;
-use futures::future::{BoxFuture, ready};
 
 /// Classifies commands by how long they can take to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,22 +113,10 @@ impl Request {
     }
 }
 
-/// Starts an XADD. Once this call returns, the entry's order among the connection's appends is fixed. The returned
-/// future resolves when the entry is durable.
-pub(crate) async fn begin(peer: &RespPeer, request: &Request) -> BoxFuture<'static, Reply> {
-    if let Err(lags) = peer.shared.auth.wait_for_permissions().await {
-        return ready(RespError::from(lags).into()).boxed();
-    }
-    match xadd(peer, request).await {
-        Ok(Some(entry)) => {
-            let stored = append(&peer.shared, vec![entry]).await;
-            stored
-                .map(|mut responses| responses.pop().unwrap_or(Reply::Null))
-                .boxed()
-        }
-        Ok(None) => ready(Reply::Null).boxed(),
-        Err(refusal) => ready(refusal.into()).boxed(),
-    }
+/// Checks and encodes an XADD outside of a transaction.
+pub(crate) async fn prepare_append(peer: &RespPeer, request: &Request) -> Xadd {
+    peer.shared.auth.wait_for_permissions().await?;
+    xadd(peer, request).await
 }
 
 /// Runs any command other than XADD.
@@ -183,7 +170,7 @@ pub(crate) async fn run(call: &RespCall<'_>, session: &mut RespSession, command:
         CommandKind::Set | CommandKind::Evalsha => Err(locks::not_supported(call.row.name)),
         CommandKind::Multi => transaction::multi(session),
         CommandKind::Discard => transaction::discard(session),
-        // XADD and EXEC never get here, because `begin` and `execute` handle them.
+        // XADD and EXEC never get here, because `prepare_append` and `execute` handle them.
         CommandKind::Xadd | CommandKind::Exec => Err(RespError::invalid("internal error: the command has no handler")),
         CommandKind::Refused(why) => Err(RespError::not_supported(call.row.name, why)),
     }

@@ -26,13 +26,17 @@ const FRAMING_BYTES: usize = 48;
 const MAX_HEADERS: usize = 1 << 20;
 
 /// The fields of a JSON object in order, including repeated ones.
-struct Fields<'a>(Vec<(String, &'a RawValue)>);
+struct Fields<'a>(Vec<(Name<'a>, &'a RawValue)>);
+
+/// A name without escapes is not copied.
+#[derive(serde::Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Fields<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct InOrder;
         impl<'de> Visitor<'de> for InOrder {
-            type Value = Vec<(String, &'de RawValue)>;
+            type Value = Vec<(Name<'de>, &'de RawValue)>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("an object")
@@ -70,7 +74,7 @@ pub(crate) fn max_size(record: &RecordView<'_>) -> usize {
     let value = record.value.unwrap_or_default();
     let colons = value.iter().filter(|byte| **byte == b':');
     let fields = if value.trim_ascii_start().starts_with(b"{") {
-        colons.take(MAX_FIELDS).count()
+        colons.count().min(MAX_FIELDS)
     } else {
         0
     };
@@ -113,7 +117,7 @@ pub(crate) fn write(record: &RecordView<'_>, documents: bool, id: &str, out: &mu
     );
     match (&object, record.value) {
         (Some(Fields(fields)), _) => {
-            for (name, value) in fields {
+            for (Name(name), value) in fields {
                 let value = text(value);
                 let own_name = bytes.name(name);
                 let own_value = bytes.value(name, &value);

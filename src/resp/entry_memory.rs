@@ -6,8 +6,9 @@
 
 use super::call::RespCall;
 use super::errors::RespError;
+use broker::StoredBatch;
 use connections::SMALL_RESPONSE_BYTES;
-use record::BatchDecodeError;
+use record::{BatchDecodeError, BatchHeader, Compression};
 use std::sync::Arc;
 
 /// The bytes of memory that one attempt may use.
@@ -53,6 +54,15 @@ impl Allowance {
     }
 }
 
+/// Whether these batches are encoded in less time than would delay other tasks.
+pub(crate) fn are_light(batches: &[StoredBatch]) -> bool {
+    let is_plain = |header: BatchHeader| header.compression() == Some(Compression::None);
+    batches.iter().map(|batch| batch.bytes.len()).sum::<usize>() <= SMALL_RESPONSE_BYTES / 2
+        && batches
+            .iter()
+            .all(|batch| BatchHeader::parse(&batch.bytes).is_ok_and(is_plain))
+}
+
 impl RespCall<'_> {
     /// Like [`Self::reserve`], but returns false instead of waiting.
     pub(crate) fn try_reserve(&self, bytes: usize) -> bool {
@@ -61,11 +71,13 @@ impl RespCall<'_> {
         more == 0 || reservation.try_reserve(more).is_ok()
     }
 
-    /// Runs `attempt` on a blocking thread until its allowance is large enough. `used` is the memory that the reply so
-    /// far and the loaded batches take, which must be reserved already. The result's memory stays reserved.
+    /// Runs `attempt` until its allowance is large enough: on a blocking thread, unless its batches [`are_light`].
+    /// `used` is the memory that the reply so far and the loaded batches take, which must be reserved already. The
+    /// result's memory stays reserved.
     pub(crate) async fn encode_entries<T: Send + 'static>(
         &self,
         used: usize,
+        is_light: bool,
         attempt: impl Fn(Allowance) -> Result<T, EncodeError> + Send + Sync + 'static,
     ) -> Result<T, RespError> {
         let attempt = Arc::new(attempt);
@@ -87,17 +99,21 @@ impl RespCall<'_> {
                 decompression: needed.decompression + surplus / 4,
                 entries: needed.entries + surplus / 4 * 3,
             };
-            let attempt = attempt.clone();
-            let result = tokio::task::spawn_blocking(move || {
-                // The attempt goes on if the connection closes, so it keeps the reservation alive.
-                let _reservation = reservation;
+            let result = if is_light {
+                tokio::task::consume_budget().await;
                 attempt(allowance)
-            });
+            } else {
+                let attempt = attempt.clone();
+                let thread = tokio::task::spawn_blocking(move || {
+                    // The attempt goes on if the connection closes, so it keeps the reservation alive.
+                    let _reservation = reservation;
+                    attempt(allowance)
+                });
+                let failed = |_| RespError::invalid("internal error: the read failed");
+                thread.await.map_err(failed)?
+            };
             // Doubling keeps the number of attempts small.
-            match result
-                .await
-                .map_err(|_| RespError::invalid("internal error: the read failed"))?
-            {
+            match result {
                 Ok(encoded) => return Ok(encoded),
                 Err(EncodeError::Decompression(bytes)) => {
                     needed.decompression = bytes.max(2 * allowance.decompression);

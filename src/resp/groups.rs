@@ -14,7 +14,7 @@ pub(crate) use read::xreadgroup;
 use crate::call::RespCall;
 use crate::decode::Command;
 use crate::entries;
-use crate::entry_memory::{Allowance, EncodeError};
+use crate::entry_memory::{Allowance, EncodeError, are_light};
 use crate::errors::{ErrorWord, RespError};
 use crate::id;
 use crate::keys::{Key, shown};
@@ -191,8 +191,11 @@ struct Encoded {
 async fn encode(call: &RespCall<'_>, records: Records, before: usize) -> Result<Encoded, RespError> {
     let max_bytes = call.reply_bytes() - before;
     let used = before + records.bytes();
-    call.encode_entries(used, move |allowance| encode_within(&records, max_bytes, allowance))
-        .await
+    let is_light = are_light(&records.batches);
+    call.encode_entries(used, is_light, move |allowance| {
+        encode_within(&records, max_bytes, allowance)
+    })
+    .await
 }
 
 fn encode_within(records: &Records, max_bytes: usize, allowance: Allowance) -> Result<Encoded, EncodeError> {

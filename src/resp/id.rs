@@ -4,6 +4,7 @@
 use super::errors::RespError;
 use super::reply::Reply;
 use broker::entry_ids::{EntryId, entry_id, successor};
+use core::fmt::NumBuffer;
 use partition_log::Offset;
 
 /// The smallest entry id, which Redis writes as `-`.
@@ -61,7 +62,8 @@ pub(crate) fn parse_end(text: &[u8]) -> Result<EntryId, RespError> {
 }
 
 pub(crate) fn text(id: EntryId) -> String {
-    format!("{}-{}", id.ms, id.position)
+    let [mut ms, mut position] = [NumBuffer::new(), NumBuffer::new()];
+    [id.ms.format_into(&mut ms), id.position.format_into(&mut position)].join("-")
 }
 
 impl From<EntryId> for Reply {

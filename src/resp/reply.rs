@@ -2,6 +2,7 @@
 
 use super::errors::{ErrorWord, RespError};
 use bytes::Bytes;
+use core::fmt::NumBuffer;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum RespVersion {
@@ -46,7 +47,7 @@ impl Reply {
     pub(crate) fn write(&self, protocol: RespVersion, out: &mut Vec<u8>) {
         match (self, protocol) {
             (Self::Simple(text), _) => line(out, b'+', text),
-            (Self::Int(number), _) => line(out, b':', &number.to_string()),
+            (Self::Int(number), _) => line(out, b':', number.format_into(&mut NumBuffer::new())),
             (Self::Bulk(bytes), _) => bulk(out, bytes),
             (Self::Null, RespVersion::Two) => out.extend_from_slice(b"$-1\r\n"),
             (Self::NullArray, RespVersion::Two) => out.extend_from_slice(b"*-1\r\n"),
@@ -74,11 +75,11 @@ impl Reply {
 
 /// Writes the header of an array with `len` items.
 pub(crate) fn array(out: &mut Vec<u8>, len: usize) {
-    line(out, b'*', &len.to_string());
+    line(out, b'*', len.format_into(&mut NumBuffer::new()));
 }
 
 pub(crate) fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
-    line(out, b'$', &bytes.len().to_string());
+    line(out, b'$', bytes.len().format_into(&mut NumBuffer::new()));
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
 }

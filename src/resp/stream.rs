@@ -2,7 +2,7 @@
 
 use super::call::RespCall;
 use super::entries;
-use super::entry_memory::{Allowance, EncodeError};
+use super::entry_memory::{Allowance, EncodeError, are_light};
 use super::errors::RespError;
 use super::id;
 use super::keys::Key;
@@ -193,8 +193,9 @@ impl StreamPartition {
             ..EncodedEntries::default()
         };
         // Start with a small read. Most reads find few entries, and should not wait for the memory that a large read
-        // needs.
-        let mut bytes_wanted = SMALL_READ_BYTES;
+        // needs. Any read returns one batch, which is enough for one entry.
+        let is_single = span.count == 1 || span.to <= span.from + 1;
+        let mut bytes_wanted = if is_single { 1 } else { SMALL_READ_BYTES };
         while taken.next < span.to && taken.len() < span.count {
             match call.peer.check_load() {
                 Err(_) if taken.len() > 0 => return Ok(EncodedEntries { is_cut: true, ..taken }),
@@ -224,8 +225,9 @@ impl StreamPartition {
                 first_whole: span.first_whole && taken.len() == 0,
                 ..span
             };
+            let is_light = are_light(&run.batches);
             let attempt = move |allowance| EncodedEntries::encode(&run.batches, rest, allowance);
-            taken.append(call.encode_entries(used, attempt).await?);
+            taken.append(call.encode_entries(used, is_light, attempt).await?);
             if taken.is_cut {
                 break;
             }
@@ -238,9 +240,10 @@ impl StreamPartition {
                 );
                 return Err(RespError::invalid("the stored entries cannot be read"));
             }
-            if span.count > SMALL_READ_ENTRIES {
-                bytes_wanted = RUN_BYTES.min(span.bytes.max(SMALL_READ_BYTES));
-            }
+            bytes_wanted = match span.count {
+                ..=SMALL_READ_ENTRIES => SMALL_READ_BYTES,
+                _ => RUN_BYTES.min(span.bytes.max(SMALL_READ_BYTES)),
+            };
         }
         Ok(taken)
     }

@@ -10,6 +10,7 @@ use broker::testing::spread::SpreadCluster;
 use cluster::catalog::{CatalogCommand, MemberCommand, Roles};
 use connections::PortLimits;
 use consumer_groups::{Coordinator, GroupConfig};
+use partition_log::Offset;
 use ql::exec::{Engine, Settings};
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,10 +48,16 @@ impl Client {
     }
 
     async fn send(&mut self, command: &str) {
-        let words: Vec<&str> = command.split(' ').collect();
-        let mut out = format!("*{}\r\n", words.len());
-        for word in words {
-            out += &format!("${}\r\n{word}\r\n", word.len());
+        self.send_together(&[command]).await;
+    }
+
+    async fn send_together(&mut self, commands: &[&str]) {
+        let mut out = String::new();
+        for command in commands {
+            out += &format!("*{}\r\n", command.split(' ').count());
+            for word in command.split(' ') {
+                out += &format!("${}\r\n{word}\r\n", word.len());
+            }
         }
         self.0.write_all(out.as_bytes()).await.unwrap();
     }
@@ -226,6 +233,32 @@ async fn appends_sent_together_are_stored_and_acknowledged_in_order() {
         }
     }
     server.port.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pipeline_becomes_one_batch_for_each_stream_and_each_reply_keeps_its_place() {
+    let trio = SpreadCluster::new().await;
+    let topic = trio.topic("t").await;
+    let server = open(&trio, RespConfig::default()).await;
+    let mut client = Client::new(&server).await;
+    let partitions = [1, 2].map(|member| trio.partition_of(&topic, member));
+    let keys = partitions.map(|partition| format!("{}/{partition}", topic.full_name()));
+    let [here, there] = keys.each_ref().map(|key| format!("XADD {key} * a x"));
+    let absent = format!("XADD {}x NOMKSTREAM * a x", topic.full_name());
+    let pipeline = [&here, &there, "XADD", &here, &absent, &here, &there];
+    client.send_together(&pipeline).await;
+    client.expect_reply(&format!("$15 {TIME}-1 $15 {TIME}-1")).await;
+    let refusal = b"-ERR wrong number of arguments for 'xadd' command\r\n";
+    let mut reported = vec![0; refusal.len()];
+    client.0.read_exact(&mut reported).await.unwrap();
+    assert_eq!(reported, refusal);
+    let rest = format!("$15 {TIME}-2 $-1 $15 {TIME}-3 $15 {TIME}-2");
+    client.expect_reply(&rest).await;
+    for partition in partitions {
+        let queries = &trio.get(1).broker.queries;
+        let run = queries.read_batches(&topic, partition, Offset(0), 1 << 20).await;
+        assert_eq!(run.unwrap().batches.len(), 1);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

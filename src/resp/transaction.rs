@@ -166,19 +166,9 @@ pub(crate) async fn exec(peer: &RespPeer, session: &mut RespSession) -> Result<R
 
 /// Submits XADDs together. Returns a reply for each.
 async fn append_together(peer: &RespPeer, commands: &[Request]) -> Vec<Reply> {
-    let mut entries = Vec::with_capacity(commands.len());
-    let mut replies = Vec::with_capacity(commands.len());
+    let mut checked = Vec::with_capacity(commands.len());
     for request in commands {
-        replies.push(match xadd(peer, request).await {
-            Ok(Some(entry)) => {
-                entries.push(entry);
-                None
-            }
-            Ok(None) => Some(Reply::Null),
-            Err(refusal) => Some(refusal.into()),
-        });
+        checked.push(xadd(peer, request).await);
     }
-    let mut stored = append(&peer.shared, entries).await.await.into_iter();
-    let merged = replies.into_iter().map(|reply| reply.or_else(|| stored.next()));
-    merged.map(|reply| reply.unwrap_or(Reply::Null)).collect()
+    append(&peer.shared, checked).await.await
 }

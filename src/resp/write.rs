@@ -13,10 +13,12 @@ use auth::Action;
 use auth::AuditEntry;
 use auth::topic_names::NameError;
 use broker::entry_ids::entry_id;
-use broker::{AppendBatch, Appended, Broker, DeleteError};
+use broker::{AppendError, Appended, Broker, DeleteError};
 use cluster::raft::ProposeError;
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
 use partition_log::Offset;
-use ql::exec::{check_writable, too_large};
+use ql::exec::{DocumentBatches, EncodedMessage, check_writable, too_large};
 use ql::json::byte_name;
 use ql::{ErrorKind, Object, Value};
 use std::collections::BTreeMap;
@@ -26,7 +28,7 @@ use storage::ids::PartitionId;
 /// A validated and encoded entry, ready to be appended.
 pub(crate) struct PreparedEntry {
     stream: StreamPartition,
-    batch: AppendBatch,
+    message: EncodedMessage,
     /// The trim to apply after the append.
     trim: Option<Trim>,
     /// The audit log entry for the trim. A producer typically sends the same trim with every XADD, so a connection logs
@@ -34,9 +36,11 @@ pub(crate) struct PreparedEntry {
     audit: Option<AuditEntry>,
 }
 
-/// XADD key [NOMKSTREAM] [trim] * field value ..: validates and encodes a message, as CREATE does. Returns `None` if
-/// NOMKSTREAM is given and the topic does not exist.
-pub(crate) async fn xadd(peer: &RespPeer, request: &Request) -> Result<Option<PreparedEntry>, RespError> {
+/// An XADD that has been checked. It appends nothing if it is refused, or if it has NOMKSTREAM and no topic.
+pub(crate) type Xadd = Result<Option<PreparedEntry>, RespError>;
+
+/// XADD key [NOMKSTREAM] [trim] * field value ..: validates and encodes a message, as CREATE does.
+pub(crate) async fn xadd(peer: &RespPeer, request: &Request) -> Xadd {
     let call = request.admit(peer)?;
     let command = &request.command;
     let catalog = call.shared.broker.catalog();
@@ -50,7 +54,7 @@ pub(crate) async fn xadd(peer: &RespPeer, request: &Request) -> Result<Option<Pr
     prepare(&call, command).await
 }
 
-async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<PreparedEntry>, RespError> {
+async fn prepare(call: &RespCall<'_>, command: &Command) -> Xadd {
     let peer = call.peer;
     let raw = command.argument(1);
     let key = Key::parse(raw);
@@ -107,8 +111,8 @@ async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<Prepar
     }
     let (value, names, byte_names) = object(fields)?;
     let writer = &call.shared.writer;
-    let batch = writer.prepare(&topic, partition, value, names, byte_names).await?;
-    let index = batch.partition.index;
+    let message = writer.prepare(&topic, partition, value, names, byte_names).await?;
+    let index = message.partition;
     let stream = StreamPartition { topic, index };
     let event = |trim: &Trim| (peer.subject().user_id(), stream.partition(), trim.max_length());
     let audit = trim
@@ -120,48 +124,61 @@ async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<Prepar
         .transpose()?;
     Ok(Some(PreparedEntry {
         stream,
-        batch,
+        message,
         trim,
         audit,
     }))
 }
 
 /// Appends entries. On return, their order among the connection's appends is fixed. The future resolves with a reply
-/// for each entry, once the entries are durable and the trims are done. Entries for one partition are stored
+/// for each command, once the entries are durable and the trims are done. Entries for one partition are stored
 /// atomically, with consecutive offsets.
-pub(crate) async fn append(
-    shared: &Arc<RespContext>,
-    entries: Vec<PreparedEntry>,
-) -> impl Future<Output = Vec<Reply>> + Send + use<> {
-    let parts = entries
-        .into_iter()
-        .map(|entry| ((entry.stream, entry.trim, entry.audit), entry.batch));
-    let (targets, mut batches): (Vec<_>, Vec<_>) = parts.unzip();
+pub(crate) async fn append(shared: &Arc<RespContext>, commands: Vec<Xadd>) -> BoxFuture<'static, Vec<Reply>> {
+    let mut batches = DocumentBatches::default();
+    let mut entries = commands.iter().flatten().flatten();
+    let added = entries.try_for_each(|entry| batches.add(&entry.stream.topic, &entry.message));
+    let (mut batches, locations) = match added.and_then(|()| batches.build()) {
+        Ok(built) => built,
+        Err(error) => {
+            let refusals = commands.iter().map(|_| RespError::from(error.clone()).into());
+            return ready(refusals.collect()).boxed();
+        }
+    };
+    // Free the encoded messages, which the batches have copied.
+    let strip = |entry: PreparedEntry| (entry.stream, entry.trim, entry.audit);
+    let commands = Vec::from_iter(commands.into_iter().map(|command| Ok(command?.map(strip))));
     shared.broker.recompressor.compress_built(&mut batches).await;
-    let appended = shared.broker.appender.append(batches).await;
+    let stored = shared.broker.appender.append(batches).await;
     let shared = shared.clone();
-    async move {
+    Box::pin(async move {
+        let stored = stored.await;
+        let mut results = locations.into_iter().map(|(batch, index)| {
+            let mut appended = stored[batch].clone()?;
+            appended.base_offset = appended.base_offset + index;
+            Ok::<_, AppendError>(appended)
+        });
         let mut trims = Vec::new();
-        let mut responses = Vec::with_capacity(targets.len());
-        for ((stream, trim, audit), appended) in targets.into_iter().zip(appended.await) {
+        let reply = |command: Result<Option<_>, RespError>| {
+            let entry = command?.and_then(|entry| Some((entry, results.next()?)));
+            let Some(((stream, trim, audit), appended)) = entry else {
+                return Ok(Reply::Null);
+            };
             // Write the XADD's trim clause to the audit log even if the append failed. A connection logs each trim
             // clause only at its first use, so the client's retry would otherwise trim without a trace in that log.
             if let Some(entry) = audit {
-                entry.finish(&appended, |_| true);
+                AuditEntry::finish(entry, &appended, |_| true);
             }
-            responses.push(match appended {
-                Ok(appended) => {
-                    trims.extend(trim.map(|trim| (stream, trim, appended)));
-                    entry_id(appended.id_ms, appended.base_offset).into()
-                }
-                Err(error) => RespError::from(ErrorKind::from(error)).into(),
-            });
-        }
+            let appended = appended.map_err(ErrorKind::from)?;
+            trims.extend(Option::map(trim, |trim| (stream, trim, appended)));
+            Ok(entry_id(appended.id_ms, appended.base_offset).into())
+        };
+        let replies = commands.into_iter().map(reply);
+        let replies = replies.map(|reply| reply.unwrap_or_else(Reply::Refused)).collect();
         if !trims.is_empty() {
             Box::pin(trim_after_append(&shared.broker, trims)).await;
         }
-        responses
-    }
+        replies
+    })
 }
 
 /// Applies the trim clauses of XADDs whose entries were just appended, with one trim for each stream. The entries are

@@ -81,23 +81,24 @@ impl BatchRun {
 
 impl LocalReader {
     /// Runs `queries` on this node's replicas. Reads the partitions that this node leads, and also the partitions that
-    /// it follows in the ranges listed in `replicas`. May block on the disk.
+    /// it follows in the ranges listed in `replicas`. With [`DiskAccess::Avoid`], a query that needs the disk fails.
     pub(crate) fn read_batch_runs(
         &self,
         queries: Vec<Result<BatchQuery, AccessError>>,
         replicas: &BTreeSet<RangeId>,
+        disk: DiskAccess,
     ) -> Vec<Result<BatchRun, AccessError>> {
         let wanted = queries.iter().flatten().map(|query| query.max_bytes);
         let mut left = wanted.fold(1, usize::saturating_add);
         let mut read = |query: BatchQuery| -> Result<BatchRun, AccessError> {
             let run = match self.led_partition(&query.topic, query.index) {
                 Ok(led) => {
-                    let run = self.read_run(&led, &query, left);
+                    let run = self.read_run(&led, &query, left, disk);
                     // Check the leadership again. If the range was removed from this node during the read, its log
                     // looked empty, and the result is wrong.
                     self.led_partition(&query.topic, query.index).and(run)?
                 }
-                Err(error) => self.read_followed_run(&query, replicas, left).ok_or(error)?,
+                Err(error) => self.read_followed_run(&query, replicas, left, disk).ok_or(error)?,
             };
             left = left.saturating_sub(run.bytes());
             Ok(run)
@@ -118,19 +119,31 @@ impl LocalReader {
     }
 
     /// Reads from this node's follower replica. `None` if the leader must serve the read.
-    fn read_followed_run(&self, query: &BatchQuery, replicas: &BTreeSet<RangeId>, left: usize) -> Option<BatchRun> {
+    fn read_followed_run(
+        &self,
+        query: &BatchQuery,
+        replicas: &BTreeSet<RangeId>,
+        left: usize,
+        disk: DiskAccess,
+    ) -> Option<BatchRun> {
         let id = query.id();
         if !replicas.contains(&self.ranges.current(id)?) {
             return None;
         }
-        let run = self.read_run(&self.followed_partition(id)?, query, left).ok()?;
+        let run = self.read_run(&self.followed_partition(id)?, query, left, disk).ok()?;
         let has_times = run.batches.iter().all(|batch| batch.id_ms.is_some());
         (has_times && self.followed_partition(id).is_some()).then_some(run)
     }
 
     /// Runs `query` on `partition`. `left` is the remaining byte budget of the whole request: if it is 0, no batches
     /// are returned.
-    fn read_run(&self, partition: &ServedPartition, query: &BatchQuery, left: usize) -> Result<BatchRun, AccessError> {
+    fn read_run(
+        &self,
+        partition: &ServedPartition,
+        query: &BatchQuery,
+        left: usize,
+        disk: DiskAccess,
+    ) -> Result<BatchRun, AccessError> {
         if left == 0 {
             return Ok(BatchRun {
                 offsets: partition.offsets(),
@@ -141,18 +154,29 @@ impl LocalReader {
         match &partition.log {
             // Repeat the read if compaction rewrites the log meanwhile. A batch's append time is looked up after the
             // batch is read, and is gone if compaction has removed the batch in between.
-            Some(log) => log.between_rewrites(|| self.read_batches(partition, query)),
-            None => self.read_batches(partition, query),
+            Some(log) => log.between_rewrites(|| self.read_batches(partition, query, disk)),
+            None => self.read_batches(partition, query, disk),
         }
     }
 
-    fn read_slice(&self, partition: &ServedPartition, from: Offset, max_bytes: usize) -> Result<Slice, AccessError> {
-        let read = self.read_within(partition, from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
-        // `NotLeader` is never returned here: a read that may wait for the disk always has a result.
+    fn read_slice(
+        &self,
+        partition: &ServedPartition,
+        from: Offset,
+        max_bytes: usize,
+        disk: DiskAccess,
+    ) -> Result<Slice, AccessError> {
+        let read = self.read_within(partition, from, ReadLimit::at_least_one(max_bytes), disk)?;
+        // A read that may wait for the disk always has a result.
         read.map(|(_, slice)| slice).ok_or(AccessError::NotLeader)
     }
 
-    fn read_batches(&self, partition: &ServedPartition, query: &BatchQuery) -> Result<BatchRun, AccessError> {
+    fn read_batches(
+        &self,
+        partition: &ServedPartition,
+        query: &BatchQuery,
+        disk: DiskAccess,
+    ) -> Result<BatchRun, AccessError> {
         'read: loop {
             let offsets = partition.offsets();
             let (start, end) = if query.backwards {
@@ -170,7 +194,7 @@ impl LocalReader {
             let bytes = if query.backwards {
                 self.read_up_to(partition, query, start..end, &offsets)
             } else {
-                self.read_slice(partition, start, query.max_bytes)
+                self.read_slice(partition, start, query.max_bytes, disk)
                     .and_then(|slice| Ok(slice.load().map_err(|why| storage(start, why))?))
             };
             let bytes = match bytes {
@@ -218,7 +242,7 @@ impl LocalReader {
         loop {
             count = count.clamp(1, stored);
             let from = (range.end - count as i64).max(range.start);
-            let slice = self.read_slice(partition, from, query.max_bytes)?;
+            let slice = self.read_slice(partition, from, query.max_bytes, DiskAccess::Wait)?;
             if slice.next < range.end && count > 1 {
                 count /= 2;
                 continue;

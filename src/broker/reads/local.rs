@@ -89,10 +89,6 @@ impl LocalReader {
         self.wakeups.waiting()
     }
 
-    pub(crate) fn leads(&self, topic: &Topic, index: u32) -> bool {
-        self.led_partition(topic, index).is_ok()
-    }
-
     pub(crate) fn led_partition(&self, topic: &Topic, index: u32) -> Result<ServedPartition, AccessError> {
         let term = self.ranges.led_term(topic, index).ok_or(AccessError::NotLeader)?;
         Ok(self.served(PartitionId { topic: topic.id, index }, term))

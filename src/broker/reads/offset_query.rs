@@ -1,6 +1,6 @@
 //! Offset queries (ListOffsets, OffsetForLeaderEpoch). The partition's leader serves them after a read barrier.
 
-use crate::entry_ids::{EntryId, first_from, id_ms_before};
+use crate::entry_ids::{EntryId, first_from, first_from_cache, id_ms_before};
 use crate::reads::local::storage;
 use crate::{AccessError, LocalReader, PartitionOffsets};
 use bytes::Bytes;
@@ -74,6 +74,14 @@ pub struct OffsetMatch {
 }
 
 impl OffsetMatch {
+    pub(super) fn at(offset: Offset) -> Self {
+        Self {
+            offset,
+            timestamp: None,
+            leader_epoch: None,
+        }
+    }
+
     fn in_epoch(offset: Offset, epoch: i32) -> Self {
         Self {
             offset,
@@ -112,6 +120,24 @@ impl PartitionQuery {
 }
 
 impl LocalReader {
+    /// Like [`Self::query_offset`], but returns `None` instead of blocking.
+    pub(crate) fn query_offset_at_once(
+        &self,
+        partition: &PartitionQuery,
+        unconfirmed: &BTreeSet<PartitionId>,
+    ) -> Option<Result<OffsetQueryResult, AccessError>> {
+        let searches = partition.query.is_slow() && !unconfirmed.contains(&partition.id());
+        let Some(Ok(led)) = searches.then(|| self.led_partition(&partition.topic, partition.index)) else {
+            return Some(self.query_offset(partition, unconfirmed));
+        };
+        let (OffsetQuery::FromId(id) | OffsetQuery::UnconfirmedFromId(id)) = partition.query else {
+            return None;
+        };
+        let offsets = led.offsets();
+        let found = Some(OffsetMatch::at(first_from_cache(led.log.as_ref()?, id)?));
+        Some(Ok(OffsetQueryResult { offsets, found }))
+    }
+
     /// Runs a query on a partition that this node leads. Fails with `NotLeader` if the partition is in `unconfirmed`,
     /// the partitions for which this node's leadership could not be confirmed.
     pub(crate) fn query_offset(
@@ -148,11 +174,9 @@ impl LocalReader {
                 let append_ms = self.append_ms(topic, *index, offset)?;
                 append_ms.map(|append_ms| OffsetMatch::at_time(offset, append_ms))
             }
-            (OffsetQuery::FromId(id) | OffsetQuery::UnconfirmedFromId(id), Some(log)) => Some(OffsetMatch {
-                offset: first_from(log, id)?,
-                timestamp: None,
-                leader_epoch: None,
-            }),
+            (OffsetQuery::FromId(id) | OffsetQuery::UnconfirmedFromId(id), Some(log)) => {
+                Some(OffsetMatch::at(first_from(log, id)?))
+            }
             (OffsetQuery::IdBefore(end), Some(log)) => {
                 let end = end.min(offsets.high_watermark);
                 id_ms_before(log, end).map(|id_ms| OffsetMatch::at_time(end - 1, id_ms))

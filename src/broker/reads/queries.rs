@@ -7,11 +7,14 @@ use crate::{
     PartitionQuery, RemoteReader,
 };
 use cluster::catalog::Topic;
-use partition_log::{Offset, ReadError};
+use partition_log::{DiskAccess, Offset, ReadError};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId};
+
+/// The largest read of batches that is tried without a blocking thread.
+const MAX_INLINE_BYTES: usize = 64 << 10;
 
 /// Reads offsets and batches, whichever member leads their partitions. Cheap to clone.
 #[derive(Clone)]
@@ -27,15 +30,15 @@ impl Queries {
     /// [`AccessError::NotLeader`].
     pub async fn query_offsets(&self, queries: Vec<PartitionQuery>) -> Vec<Result<OffsetQueryResult, AccessError>> {
         work::count(|work| work.loaded += queries.len() * LOOKUP_BYTES);
-        let slow = queries
-            .iter()
-            .any(|partition| partition.query.is_slow() && self.local.leads(&partition.topic, partition.index));
         let by_id: Vec<_> = queries
             .iter()
             .map(|partition| (partition.id(), partition.query))
             .collect();
         let unconfirmed = self.local.unconfirmed(&by_id).await;
-        let results = if slow {
+        let at_once = |partition| self.local.query_offset_at_once(partition, &unconfirmed);
+        let results = if let Some(results) = queries.iter().map(at_once).collect() {
+            results
+        } else {
             let local = self.local.clone();
             let all = queries.clone();
             let read = move || {
@@ -47,11 +50,6 @@ impl Queries {
                 Ok(results) => results,
                 Err(error) => return all_failed(queries.len(), &error),
             }
-        } else {
-            queries
-                .iter()
-                .map(|partition| self.local.query_offset(partition, &unconfirmed))
-                .collect()
         };
         self.remote.query_offsets(&queries, results).await
     }
@@ -82,11 +80,7 @@ impl Queries {
             .await
             .ok()?
             .ok()?;
-        let found = Some(OffsetMatch {
-            offset,
-            timestamp: None,
-            leader_epoch: None,
-        });
+        let found = Some(OffsetMatch::at(offset));
         let is_served = self.local.followed_partition(partition).is_some();
         (is_served && offset < offsets.log_end).then_some(OffsetQueryResult { offsets, found })
     }
@@ -143,9 +137,23 @@ impl Queries {
         queries: &[BatchQuery],
         followed_ranges: BTreeSet<RangeId>,
     ) -> Vec<Result<BatchRun, AccessError>> {
+        // A small read from memory takes less time than a change of threads.
+        if let [query] = queries
+            && !query.backwards
+            && query.max_bytes <= MAX_INLINE_BYTES
+        {
+            let results = self
+                .local
+                .read_batch_runs(vec![Ok(query.clone())], &followed_ranges, DiskAccess::Avoid);
+            if results.iter().all(Result::is_ok) {
+                tokio::task::consume_budget().await;
+                return results;
+            }
+        }
         let local = self.local.clone();
         let all = queries.iter().cloned().map(Ok).collect();
-        let results = storage::threads::blocking(move || local.read_batch_runs(all, &followed_ranges)).await;
+        let read = move || local.read_batch_runs(all, &followed_ranges, DiskAccess::Wait);
+        let results = storage::threads::blocking(read).await;
         results.unwrap_or_else(|error| all_failed(queries.len(), &error))
     }
 

@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use cluster::catalog::{Catalog, Topic};
 use cluster::forward::{Forward, ForwardEndpoint, HandlerError, ResponseSender};
 use futures::future::OptionFuture;
-use partition_log::Offset;
+use partition_log::{DiskAccess, Offset};
 use partition_log::{Piece, ReadLimit};
 use proto::peer_request::Request;
 use proto::peer_response::Part;
@@ -108,7 +108,9 @@ impl MemberServer {
                         .map(|read| PartitionId::new(read.topic, read.index))
                         .collect();
                     let queries = reads.into_iter().map(query).collect();
-                    let runs = server.local.read_batch_runs(queries, &BTreeSet::new());
+                    let runs = server
+                        .local
+                        .read_batch_runs(queries, &BTreeSet::new(), DiskAccess::Wait);
                     server.local.count_runs(ids, &runs);
                     runs
                 };

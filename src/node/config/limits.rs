@@ -67,7 +67,7 @@ pub struct Limits {
           value_parser = size::<u32>(65_536..=1_073_741_824))]
     pub max_inflight_bytes_per_connection: u32,
 
-    /// Maximum number of requests queued per Kafka connection, and of unanswered XADDs per RESP connection.
+    /// Maximum number of requests queued per Kafka connection, and of unanswered writes per RESP connection.
     #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_QUEUED_REQUESTS",
           default_value_t = connections::DEFAULT_QUEUED_REQUESTS, hide_short_help = true,
           value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_024))]

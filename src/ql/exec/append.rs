@@ -4,10 +4,11 @@
 //! form one batch, or several batches if a single batch would exceed the topic's limit.
 
 use super::super::error::ErrorKind;
-use super::super::json::{Document, TYPES_HEADER};
+use super::super::json::Document;
 use super::super::value::{Object, Value, prune};
 use super::check_writable;
 use super::compaction::message_key;
+use super::document_batches::{DocumentBatches, EncodedMessage};
 use super::leader_retry::{LeaderRetry, explain_by_drop, with_commit_timeout};
 use super::outcome::{Outcome, ResultRecord};
 use super::placement::Placement;
@@ -15,25 +16,11 @@ use broker::{AppendBatch, AppendError, Appended, Broker};
 use cluster::catalog::Topic;
 use cluster::raft::ProposeError;
 use connections::ResponseReservation;
-use record::{BatchBuilder, BatchHeader, NewRecord};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage::clock::own_ms;
-use storage::ids::PartitionId;
 
 /// A message with more bytes of text than this is encoded on a blocking thread, so that it does not delay other tasks.
 const MAX_INLINE_BYTES: usize = 256 << 10;
-
-/// A statement splits its messages into batches that fit the topic's size limit. If that limit is below this many
-/// bytes, this value is used instead, to leave room for the batch header. Each message must still fit the topic's
-/// limit.
-const MIN_BATCH_LIMIT: usize = 64 << 10;
-/// The highest size limit, in bytes, for a batch that a statement builds, even if the topic allows more. Consumers
-/// based on librdkafka get stuck at a batch of 100 MB.
-const MAX_BATCH_LIMIT: usize = 16 << 20;
-/// Maximum bytes that a record needs besides its key, its value and the value of its `tessari.types` header: the length
-/// and number fields, and that header's name.
-const RECORD_OVERHEAD: usize = 64;
 
 /// Turns values into batches, and appends them.
 pub struct MessageWriter {
@@ -66,33 +53,23 @@ impl MessageWriter {
         let paths = values.iter().map(|value| Document::paths_bytes(value, limit));
         let paths = paths.sum::<Option<usize>>().ok_or_else(|| too_large(topic, limit))?;
         memory.reserve(2 * paths).await?;
-        // The batches to append, each with its partition. The batches of one partition are in message order.
-        let mut builders: Vec<(u32, BatchBuilder)> = Vec::new();
-        // For each partition, the index of the batch that is currently being filled, in the list above.
-        let mut open: BTreeMap<u32, usize> = BTreeMap::new();
-        // For each message, the index of its batch and its index within that batch.
-        let mut locations = Vec::with_capacity(values.len());
+        let mut batches = DocumentBatches::default();
         for value in &mut values {
             prune(value);
             let document = Document::encode(value, &[], limit).ok_or_else(|| too_large(topic, limit))?;
             let key = message_key(topic, value)?;
-            let key = key.as_deref();
-            let partition = self.placement.partition(topic, key, value);
-            let at = match open.get(&partition).copied() {
-                Some(at) if has_capacity(&builders[at].1, key, &document, limit) => at,
-                _ => {
-                    builders.push((partition, document_batch()));
-                    open.insert(partition, builders.len() - 1);
-                    builders.len() - 1
-                }
-            };
-            let builder = &mut builders[at].1;
-            locations.push((at, i64::from(builder.count())));
-            push(builder, key, &document)?;
+            let partition = self.placement.partition(topic, key.as_deref(), value);
+            batches.add(
+                topic,
+                &EncodedMessage {
+                    partition,
+                    key,
+                    document,
+                    limit,
+                },
+            )?;
         }
-
-        let build = |(index, builder)| batch(topic, index, builder);
-        let batches: Vec<_> = builders.into_iter().map(build).collect::<Result<_, _>>()?;
+        let (batches, locations) = batches.build()?;
         let appended = self.store(&batches).await?;
         let records = locations.into_iter().zip(values).map(|((at, index_in_batch), value)| {
             let offset = appended[at].base_offset + index_in_batch;
@@ -128,35 +105,35 @@ impl MessageWriter {
     /// [`byte_name`]: crate::json::byte_name
     ///
     /// # Errors
-    /// The message is too large or lacks its key, this node takes no writes, or the partition does not exist.
+    /// The message is too large or lacks its key, or this node takes no writes.
     pub async fn prepare(
         &self,
-        topic: &Arc<Topic>,
+        topic: &Topic,
         partition: Option<u32>,
         mut value: Object,
         names: Vec<String>,
         byte_names: Vec<String>,
-    ) -> Result<AppendBatch, ErrorKind> {
+    ) -> Result<EncodedMessage, ErrorKind> {
         check_writable(&self.broker)?;
         prune(&mut value);
         let large = text_bytes(&value) > MAX_INLINE_BYTES;
         let limit = self.max_message_bytes(topic);
         let key = message_key(topic, &value)?;
         let partition = partition.unwrap_or_else(|| self.placement.partition(topic, key.as_deref(), &value));
-        let topic = topic.clone();
-        let encode = move || {
-            let mut builder = document_batch();
-            let document = Document::encode_in_order(&value, names.iter(), &byte_names, limit);
-            let document = document.ok_or_else(|| too_large(&topic, limit))?;
-            push(&mut builder, key.as_deref(), &document)?;
-            batch(&topic, partition, builder)
-        };
-        if large {
+        let encode = move || Document::encode_in_order(&value, names.iter(), &byte_names, limit);
+        let document = if large {
             let encoded = storage::threads::blocking(encode).await;
             encoded.map_err(|error| ErrorKind::Internal(format!("the message was not encoded: {error}")))?
         } else {
             encode()
-        }
+        };
+        let document = document.ok_or_else(|| too_large(topic, limit))?;
+        Ok(EncodedMessage {
+            partition,
+            key,
+            document,
+            limit,
+        })
     }
 
     /// Appends batches, and retries those that were refused for lack of a leader. Retries can't reorder batches: within
@@ -181,13 +158,6 @@ impl MessageWriter {
             }
         }
     }
-}
-
-/// Whether another message fits into the batch.
-fn has_capacity(builder: &BatchBuilder, key: Option<&[u8]>, document: &Document, limit: usize) -> bool {
-    let types = document.types.as_ref().map_or(0, Vec::len);
-    let record = key.map_or(0, <[u8]>::len) + document.json.len() + types + RECORD_OVERHEAD;
-    builder.uncompressed_len() + record <= limit.clamp(MIN_BATCH_LIMIT, MAX_BATCH_LIMIT)
 }
 
 /// The statement's error, or `None` if all its batches were stored. `partitions` gives the partition index for each
@@ -226,41 +196,6 @@ fn text_bytes(value: &Object) -> usize {
         _ => name.len(),
     };
     value.iter().map(text).sum()
-}
-
-/// A builder for a batch of TessariQL documents, with the current time as its timestamp.
-fn document_batch() -> BatchBuilder {
-    BatchBuilder::new()
-        .attributes(BatchHeader::DOCUMENTS)
-        .append_time(own_ms())
-}
-
-fn push(builder: &mut BatchBuilder, key: Option<&[u8]>, document: &Document) -> Result<(), ErrorKind> {
-    let types = document.types.as_deref().map(|types| (TYPES_HEADER, Some(types)));
-    let record = NewRecord {
-        key,
-        value: Some(&document.json),
-        headers: types.as_slice(),
-        ..NewRecord::default()
-    };
-    builder
-        .push(record)
-        .map_err(|error| ErrorKind::InvalidValue(error.to_string()))
-}
-
-/// Builds a batch for the partition `index`. Its records get their append time as their timestamp.
-fn batch(topic: &Topic, index: u32, builder: BatchBuilder) -> Result<AppendBatch, ErrorKind> {
-    let internal = |error: &dyn std::fmt::Display| ErrorKind::Internal(format!("the batch was not built: {error}"));
-    let range = topic.partitions.get(index as usize).copied();
-    let bytes = builder.build().map_err(|error| internal(&error))?;
-    Ok(AppendBatch {
-        partition: PartitionId { topic: topic.id, index },
-        range: range.ok_or_else(|| internal(&"no such partition"))?,
-        header: BatchHeader::parse(&bytes).map_err(|error| internal(&error))?,
-        bytes,
-        log_append_time: true,
-        resumes: false,
-    })
 }
 
 #[cfg(test)]
