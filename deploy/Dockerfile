@@ -6,7 +6,7 @@ ARG RUST=rust:1.100.1-bookworm
 ARG DEBIAN=debian:12.11-slim
 
 FROM ${RUST} AS source
-# The slim Rust image lacks what librdkafka and OpenSSL are built with.
+# The slim Rust image lacks what librdkafka is built with.
 WORKDIR /src
 COPY . .
 # The commit in --version comes from .git. A linked worktree has no such directory, so there add:
@@ -19,20 +19,21 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
 
 # In the release archive, this stage provides the programs, and nothing is compiled. See deploy/package.
 FROM ${DEBIAN} AS archive
-# hadolint ignore=DL3008
-RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 COPY bin/tessaridb bin/tessaridb-connect /usr/local/bin/
-# This fails if the programs need another architecture, or a newer glibc.
-RUN chmod 0755 /usr/local/bin/tessaridb* && tessaridb --version && tessaridb-connect --version
+RUN chmod 0755 /usr/local/bin/tessaridb*
 
 FROM ${DEBIAN}
+# The connector needs OpenSSL, and verifies hosted clusters, registries and runs with the CA certificates.
+# hadolint ignore=DL3008
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates libssl3 && \
+    rm -rf /var/lib/apt/lists/*
 # Volumes take the owner of the directory they are mounted over.
 RUN groupadd --system --gid 10001 tessaridb && \
     useradd --system --uid 10001 --gid 10001 --no-create-home --home-dir /var/lib/tessaridb tessaridb && \
     install -d -m 0700 -o tessaridb -g tessaridb /var/lib/tessaridb /etc/tessaridb/pki /etc/tessaridb/authority
 COPY --from=source /usr/local/bin/tessaridb /usr/local/bin/tessaridb-connect /usr/local/bin/
-# The connector verifies hosted clusters, registries and runs with these.
-COPY --from=source /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+# This fails if the programs need another architecture, or a newer glibc or OpenSSL.
+RUN tessaridb --version && tessaridb-connect --version
 USER 10001:10001
 VOLUME /var/lib/tessaridb
 # TessariQL over HTTP, Kafka clients, the other members.

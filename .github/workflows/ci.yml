@@ -26,7 +26,7 @@ jobs:
           init-shell: none
           # Debian's versions of these are too old.
           environment-name: tools
-          create-args: python=3.14 openjdk=25 maven=3.10 go=1.27 nodejs=26 gcc=16 gxx=16
+          create-args: python=3.14 openjdk=25 maven=3.10 go=1.27 nodejs=26 gcc=16 gxx=16 openssl pkg-config
       - run: echo "$MAMBA_ROOT_PREFIX/envs/tools/bin" >>"$GITHUB_PATH"
       - if: github.event_name != 'schedule'
         run: .ci/run

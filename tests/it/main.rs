@@ -13,3 +13,6 @@ mod resp;
 mod security;
 mod storage;
 mod support;
+
+// Links the patch without which a consumer can deadlock in a failover.
+use librdkafka as _;

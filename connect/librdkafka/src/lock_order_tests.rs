@@ -1,4 +1,4 @@
-//! Tests the patch that `.cargo/librdkafka.mk` applies to librdkafka.
+//! Tests `patches/failover-deadlock.patch`.
 //!
 //! A log callback pauses librdkafka's main thread inside the patched call. The `rdkafka` crate queues log lines for
 //! another thread, so this test uses the C interface.
@@ -43,10 +43,7 @@ fn a_consumer_releases_the_partition_lock_while_it_asks_for_the_leader() {
         std::thread::sleep(Duration::from_millis(100));
     }
 
-    assert!(
-        WAS_UNLOCKED.wait(),
-        "librdkafka was built without the patch: run `cargo clean -p rdkafka-sys`"
-    );
+    assert!(WAS_UNLOCKED.wait(), "the unpatched function was linked");
     drop(position);
     drop(std::mem::ManuallyDrop::into_inner(client));
 }

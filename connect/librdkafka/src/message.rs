@@ -10,13 +10,16 @@ use record::{Compression, CopiedRecord, HeaderView, Offset, TimestampType};
 use std::marker::PhantomData;
 use std::ptr::{null, null_mut};
 
-/// `.cargo/librdkafka-batches.h` sets the status of a fetched record to this number plus the id of its codec.
+/// `patches/batch-by-batch.patch` sets the status of a fetched record to this number plus the id of its codec.
 const STATUS_OF_FIRST_CODEC: i16 = 16;
 
 unsafe extern "C" {
     /// The binding of rdkafka-sys returns an enum, which can't hold the codecs.
     #[link_name = "rd_kafka_message_status"]
     fn status_number(message: *const rd_kafka_message_t) -> std::ffi::c_uint;
+
+    /// `patches/header-name-size.patch` adds it.
+    fn rd_kafka_header_name_size(list: *const rd_kafka_headers_t, index: usize) -> usize;
 }
 
 /// A record or an error of one partition, from a [`SimpleConsumer`](crate::SimpleConsumer) that lives for `'c`.
@@ -42,7 +45,7 @@ impl FetchedMessage<'_> {
         self.fields().offset
     }
 
-    /// Borrows the record of a message that is not an error. Returns `None` if its headers cannot be parsed.
+    /// Borrows the record of a message that is not an error. `None` if its headers or its codec are unreadable.
     pub fn record(&self) -> Option<CopiedRecord<'_>> {
         let fields = self.fields();
         let mut clock = RD_KAFKA_TIMESTAMP_NOT_AVAILABLE;
@@ -64,8 +67,7 @@ impl FetchedMessage<'_> {
                 key: nullable_slice(fields.key.cast::<u8>(), fields.key_len),
                 value: nullable_slice(fields.payload.cast::<u8>(), fields.len),
                 headers: headers_of(self.0.as_ptr())?,
-                // An unpatched librdkafka reports no codec. Every client can read gzip.
-                compression: codec.unwrap_or(Compression::Gzip),
+                compression: codec?,
             })
         }
     }
@@ -107,14 +109,12 @@ unsafe fn read_headers<'a>(list: *const rd_kafka_headers_t) -> Vec<HeaderView<'a
     let mut name = null();
     let mut value = null();
     let mut size = 0;
-    // SAFETY: this reads the length of a header's name from librdkafka's private struct `rd_kafka_header_t`, where it
-    // lies two words before the name. The library is linked statically, and the test below fails if that layout
-    // changes. There is no other way: a name may contain NUL, and no function returns its length.
+    // SAFETY: the list owns its names and values, and the caller promises that it lives for `'a`.
     unsafe {
         while rd_kafka_header_get_all(list, found.len(), &mut name, &mut value, &mut size) == RD_KAFKA_RESP_ERR_NO_ERROR
         {
             found.push(HeaderView {
-                key: std::slice::from_raw_parts(name.cast::<u8>(), name.cast::<usize>().sub(2).read()),
+                key: std::slice::from_raw_parts(name.cast::<u8>(), rd_kafka_header_name_size(list, found.len())),
                 value: nullable_slice(value.cast::<u8>(), size),
             });
         }

@@ -1,7 +1,7 @@
 //! Reads the committed records at given offsets of Kafka's partitions.
 //!
 //! The client is librdkafka's simple consumer, which has no group. It commits nothing, and each of its errors says
-//! which partition has failed. Its memory is bounded by the patch `.cargo/librdkafka-batches.h`.
+//! which partition has failed. Its memory is bounded by `librdkafka/patches/batch-by-batch.patch`.
 
 use super::StepError;
 use super::kafka::GRANT_ADVICE;

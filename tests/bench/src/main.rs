@@ -38,6 +38,8 @@ mod volume;
 mod workload;
 
 use clap::{Parser, Subcommand};
+// Links the patch without which a consumer can deadlock in a failover.
+use librdkafka as _;
 
 #[derive(Parser)]
 #[command(version, about)]

@@ -21,6 +21,9 @@ mod run;
 mod table;
 mod work;
 
+// Links the patch without which a consumer can deadlock in a failover.
+use librdkafka as _;
+
 pub use check::{HistoryViolation, check};
 pub use faults::{Fault, Schedule, Step, Tools};
 pub use history::{Event, Recorder};

@@ -116,7 +116,7 @@ fn what_the_build_reads_is_let_in_and_nothing_of_the_machine() {
 }
 
 #[test]
-fn the_programs_need_no_library_that_the_slim_base_lacks() {
+fn the_programs_need_no_library_that_the_image_lacks() {
     let program = paths::broker();
     let needs = [program, &program.with_file_name("tessaridb-connect")].map(|p| output(Command::new("ldd").arg(p)));
     for line in needs.iter().flat_map(|needs| needs.lines()) {
@@ -126,6 +126,8 @@ fn the_programs_need_no_library_that_the_slim_base_lacks() {
             "libc.",
             "libm.",
             "libgcc_s.",
+            "libssl.",
+            "libcrypto.",
             "/lib64/ld-linux-",
             "/lib/ld-linux-",
         ];
