@@ -9,8 +9,8 @@ use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
-use ureq::tls::TlsConfig;
 
 /// The address to check if no command line gives one.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9080";
@@ -82,23 +82,18 @@ fn connect(node: &Config) -> anyhow::Result<()> {
 }
 
 fn probe(scheme: &str, address: &str) -> anyhow::Result<()> {
+    // An error means that a crypto provider is already installed.
+    let _ = Arc::unwrap_or_clone(tls::crypto_provider()).install_default();
     // A certificate is rarely valid for the local address. The request has no secret, and stays in the container.
-    let tls = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(tls::crypto_provider())
-        .disable_verification(true);
-    let agent: ureq::Agent = ureq::Agent::config_builder()
-        .http_status_as_error(false)
-        .timeout_global(Some(TIMEOUT))
-        .proxy(None)
-        .tls_config(tls.build())
-        .build()
-        .into();
+    let client = reqwest::Client::builder().tls_danger_accept_invalid_certs(true);
+    let client = client.no_proxy().timeout(TIMEOUT).build()?;
     let url = format!("{scheme}://{address}/ready?in-sync");
-    let mut response = agent
-        .get(&url)
-        .call()
-        .with_context(|| format!("no response from {url}"))?;
-    let body = response.body_mut().read_to_string()?;
-    ensure!(response.status().is_success(), "the node is not ready: {body}");
-    Ok(())
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let response = client.get(&url).send().await.map_err(reqwest::Error::without_url);
+        let response = response.with_context(|| format!("no response from {url}"))?;
+        let is_ready = response.status().is_success();
+        ensure!(is_ready, "the node is not ready: {}", response.text().await?);
+        Ok(())
+    })
 }

@@ -106,11 +106,10 @@ impl Shell {
     }
 
     fn bundle_part(&self, name: &str) -> Result<Json, StoreError> {
-        let store = self.store.clone();
         let script = format!("INFO FOR {}", name.to_uppercase());
-        let request = move || store.execute(&script, &ParameterSources::new());
         let late = || StoreError::Unusable(format!("no response within {} seconds", STATEMENT_TIMEOUT.as_secs()));
-        let response = run_within(STATEMENT_TIMEOUT, request).ok_or_else(late)??;
+        let response = run_within(STATEMENT_TIMEOUT, self.store.execute(&script, &ParameterSources::new()));
+        let response = response.ok_or_else(late)??;
         let value = response::values(&response).next().ok_or_else(malformed)?;
         Ok(json!(value))
     }

@@ -8,7 +8,7 @@ use ql::ast::{Declaration, Info, Statement, TrimTopic};
 impl Shell {
     /// Returns a confirmation question for each deletion in the script. Dropping a missing or empty topic needs none.
     pub(super) fn questions(&self, script: &str) -> Vec<String> {
-        let parameters = ql::parse_parameters((*self.parameters).clone());
+        let parameters = ql::parse_parameters(self.parameters.clone());
         let statements = parameters.and_then(|parameters| ql::parse(script, &parameters));
         let mut selection = self.selected.prefix();
         let mut questions = Vec::new();

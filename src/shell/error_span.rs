@@ -1,10 +1,10 @@
 //! Shows where in a script an error is.
 
 use super::grammar;
-use super::text::width;
 use ql::{ErrorDetails, SourceWordKind, source_words};
 use std::ops::Range;
 use terminal::escape;
+use unicode_width::UnicodeWidthStr;
 
 /// How many characters of a long line are shown on each side of the error.
 const CONTEXT_CHARS: usize = 40;
@@ -39,8 +39,8 @@ fn lines(script: &str, what: &str, span: Range<usize>) -> Option<String> {
     let after: String = after.chars().take(CONTEXT_CHARS).collect();
     let before = escape(&before);
     let marked = escape(&marked);
-    let blanks = " ".repeat(width(&before));
-    let marks = "^".repeat(width(&marked).max(1));
+    let blanks = " ".repeat(before.width());
+    let marks = "^".repeat(marked.width().max(1));
     Some(format!("  {before}{marked}{}\n  {blanks}{marks}", escape(&after)))
 }
 

@@ -6,10 +6,9 @@ use super::paging::{NO_LIMIT, Page};
 use super::positions::{Printed, TopicEnds, list};
 use super::response::{LIMITED, UNFINISHED, malformed};
 use super::script::placed;
-use super::{ScriptTarget, Shell, StoreError};
+use super::{Shell, StoreError};
 use ql::ast::{Read, ReadStart, Statement};
 use ql::{ErrorDetails, MessagePosition, SourceWord, SourceWordKind, Span, source_words};
-use std::thread;
 use std::time::Duration;
 
 /// How long the node waits for a message before it returns an empty result.
@@ -17,7 +16,7 @@ const WAIT: Duration = Duration::from_secs(25);
 /// How many stored messages are shown if the statement does not say where to begin.
 const DEFAULT_LAST: u64 = 10;
 /// The pause before a retry after a transient error.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The place of FOLLOW, if the script's last statement is a `READ FROM` with that clause.
 pub(super) fn find(script: &str) -> Option<Span> {
@@ -55,7 +54,7 @@ impl Shell {
         // Spaces keep the spans of errors.
         let mut script = script.to_owned();
         script.replace_range(clause.start..clause.end, &" ".repeat(clause.end - clause.start));
-        let parsed = ql::parse_parameters((*self.parameters).clone()).and_then(|values| ql::parse(&script, &values));
+        let parsed = ql::parse_parameters(self.parameters.clone()).and_then(|values| ql::parse(&script, &values));
         let mut statements = parsed.map_err(ql::ScriptError::from)?;
         let last = statements.pop().ok_or_else(malformed)?;
         let read = match last.statement {
@@ -67,9 +66,7 @@ impl Shell {
                 }));
             }
         };
-        if let ScriptTarget::Remote(remote) = &self.store {
-            remote.open_session();
-        }
+        self.interruptible(self.store.open_session())?;
         if !statements.is_empty() {
             self.run_in_steps(&script[..last.span.start], output)?;
         }
@@ -164,8 +161,13 @@ impl Shell {
                 output.warn(&format!("{error}; trying again"));
                 reported = true;
             }
-            self.interruptible(|| thread::sleep(RETRY_PAUSE))?;
+            self.pause()?;
         }
+    }
+
+    /// Waits before a retry.
+    pub(super) fn pause(&self) -> Result<(), StoreError> {
+        self.interruptible(async { tokio::time::sleep(RETRY_PAUSE).await })
     }
 }
 

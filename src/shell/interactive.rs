@@ -2,7 +2,7 @@
 
 use super::command::{self, Command};
 use super::editor::Assistant;
-use super::interrupt::Interrupts;
+use super::interrupt::{Interrupts, block_on};
 use super::names::Names;
 use super::text::shown;
 use super::{Format, ScriptTarget, Shell, ShellOutcome, StoreError, response};
@@ -41,9 +41,7 @@ pub(super) fn run(shell: &mut Shell) -> Result<ShellOutcome, String> {
     // The lines of an unfinished statement.
     let mut before = String::new();
     loop {
-        if let ScriptTarget::Remote(remote) = &shell.store {
-            remote.open_session();
-        }
+        block_on(shell.store.open_session());
         editor.set_helper(Some(Assistant {
             names: Names {
                 store: shell.store.clone(),

@@ -1,16 +1,20 @@
-//! Helpers for waiting until something finishes, the user presses Ctrl-C, or a time limit passes.
+//! Runs a future until it ends, the user presses Ctrl-C, or a time limit passes. A request that is given up is
+//! cancelled, which closes its connection.
 
 use signal_hook::consts::SIGINT;
 use signal_hook::flag;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, LazyLock};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use terminal::errln;
+use tokio::runtime::{Builder, Runtime};
+use tokio::signal::unix::{SignalKind, signal};
 
-/// While the shell waits for work on another thread, how often it checks for Ctrl-C or a timeout.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Has a thread of its own, so that connections also close while the shell waits at its prompt.
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    runtime.expect("a process can start a thread")
+});
 
 /// The flags that the handlers of Ctrl-C share.
 #[derive(Default)]
@@ -43,15 +47,9 @@ impl Interrupts {
         FLAGS.pressed.load(Ordering::Relaxed)
     }
 
-    /// Runs `work` and returns its result. Returns `None` if Ctrl-C is pressed before or during `work`. Work that has
-    /// started continues in the background.
-    pub(super) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        let interrupted = || self.is_pressed();
-        let result = if interrupted() {
-            None
-        } else {
-            run_unless(interrupted, work)
-        };
+    /// Runs `work`. Returns `None` if Ctrl-C is pressed before or during it.
+    pub(super) fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let result = run_unless(until_set(&FLAGS.pressed, SignalKind::interrupt()), work);
         if result.is_none() {
             // Start a new line after the `^C` that the terminal shows.
             errln!("");
@@ -66,27 +64,35 @@ impl Drop for Interrupts {
     }
 }
 
-/// Runs `work` on another thread. Returns `None` if it takes longer than `time`.
-pub(super) fn run_within<T: Send + 'static>(time: Duration, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    let end = Instant::now() + time;
-    run_unless(|| Instant::now() > end, work)
+/// Waits until `flag` is set. The handler of the signal `kind` that sets it must be registered already.
+pub(super) async fn until_set(flag: &AtomicBool, kind: SignalKind) {
+    let Ok(mut signals) = signal(kind) else {
+        return std::future::pending().await;
+    };
+    while !flag.load(Ordering::Relaxed) {
+        signals.recv().await;
+    }
 }
 
-/// Runs `work` on another thread. Returns `None` if `given_up` becomes true first. `work` then continues, but its
-/// result is discarded.
-pub(super) fn run_unless<T: Send + 'static>(
-    given_up: impl Fn() -> bool,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Option<T> {
-    let (sender, receiver) = channel();
-    thread::spawn(move || sender.send(work()));
-    loop {
-        match receiver.recv_timeout(CHECK_INTERVAL) {
-            Ok(result) => return Some(result),
-            Err(RecvTimeoutError::Timeout) if !given_up() => {}
-            Err(_) => return None,
+/// Runs `work` to its end.
+pub(super) fn block_on<T>(work: impl Future<Output = T>) -> T {
+    RUNTIME.block_on(work)
+}
+
+/// Runs `work`. Returns `None` if it takes longer than `time`.
+pub(super) fn run_within<T>(time: Duration, work: impl Future<Output = T>) -> Option<T> {
+    block_on(async { tokio::time::timeout(time, work).await.ok() })
+}
+
+/// Runs `work`. Returns `None` if `given_up` ends first.
+pub(super) fn run_unless<T>(given_up: impl Future<Output = ()>, work: impl Future<Output = T>) -> Option<T> {
+    block_on(async {
+        tokio::select! {
+            biased;
+            () = given_up => None,
+            result = work => Some(result),
         }
-    }
+    })
 }
 
 #[cfg(test)]
@@ -96,14 +102,12 @@ mod tests {
     #[test]
     fn ctrl_c_ends_a_wait_and_not_the_process() {
         let interrupts = Interrupts::catch();
-        assert_eq!(interrupts.run(|| 7), Some(7));
-        let (release, held) = channel::<()>();
-        let stuck = interrupts.run(move || {
+        assert_eq!(interrupts.run(async { 7 }), Some(7));
+        let stuck = interrupts.run(async {
             signal_hook::low_level::raise(SIGINT).unwrap();
-            held.recv()
+            std::future::pending::<()>().await;
         });
         assert_eq!(stuck, None);
-        assert_eq!(interrupts.run(|| 7), None, "until the next input");
-        drop(release);
+        assert_eq!(interrupts.run(async { 7 }), None, "until the next input");
     }
 }

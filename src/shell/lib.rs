@@ -51,12 +51,11 @@ pub use setup::ApplyArgs;
 pub use store::{ScriptTarget, StoreError};
 pub use view::{Format, ReportFormat};
 
-use interrupt::{Interrupts, run_within};
+use interrupt::{Interrupts, block_on, run_within};
 use output::Output;
 use selection::Selection;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 use store::ParameterSources;
 use terminal::{Escaping, errln};
@@ -90,7 +89,7 @@ impl From<StoreError> for ShellOutcome {
 /// Runs scripts on a store.
 pub struct Shell {
     store: ScriptTarget,
-    parameters: Arc<ParameterSources>,
+    parameters: ParameterSources,
     selected: Selection,
     /// With plain names: the default database, in which the node starts each script. The prompt shows it until `USE`
     /// selects another database.
@@ -105,7 +104,7 @@ impl Shell {
     pub fn new(store: ScriptTarget, parameters: impl IntoIterator<Item = (String, String)>) -> Self {
         Self {
             store,
-            parameters: Arc::new(parameters.into_iter().collect()),
+            parameters: parameters.into_iter().collect(),
             selected: Selection::default(),
             plain_database: None,
             view: View::default(),
@@ -173,8 +172,7 @@ impl Shell {
 
     /// Waits until the store responds, and authenticates if the store requires it.
     fn contact(&self) -> Result<(), StoreError> {
-        let store = self.store.clone();
-        match run_within(CONTACT_TIMEOUT, move || store.execute("", &ParameterSources::new())) {
+        match run_within(CONTACT_TIMEOUT, self.store.execute("", &ParameterSources::new())) {
             None => {
                 let message = format!(
                     "{}: no response in {} seconds",
@@ -211,15 +209,14 @@ impl Shell {
     }
 
     fn send(&self, script: &str) -> Result<String, StoreError> {
+        self.interruptible(self.store.execute(script, &self.parameters))?
+    }
+
+    /// Runs `work`. In the interactive shell, Ctrl-C cancels it.
+    fn interruptible<T>(&self, work: impl Future<Output = T>) -> Result<T, StoreError> {
         match &self.interrupts {
-            None => self.store.execute(script, &self.parameters),
-            Some(interrupts) => {
-                let store = self.store.clone();
-                let parameters = self.parameters.clone();
-                let script = script.to_owned();
-                let response = interrupts.run(move || store.execute(&script, &parameters));
-                response.unwrap_or(Err(StoreError::Interrupted))
-            }
+            Some(interrupts) => interrupts.run(work).ok_or(StoreError::Interrupted),
+            None => Ok(block_on(work)),
         }
     }
 

@@ -80,9 +80,8 @@ impl Names {
 
     /// Runs an `INFO` statement, and returns its value. Returns `NONE` after an error, such as a missing permission.
     fn ask(&self, script: &str) -> Value {
-        let store = self.store.clone();
         let script = format!("{}{script}", self.selected.prefix());
-        let response = run_within(COMPLETION_TIMEOUT, move || store.execute(&script, &BTreeMap::new()));
+        let response = run_within(COMPLETION_TIMEOUT, self.store.execute(&script, &BTreeMap::new()));
         response
             .and_then(|response| Some(response::value(&response.ok()?)))
             .unwrap_or_default()

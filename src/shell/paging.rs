@@ -3,18 +3,17 @@
 //! The pages of a read with LAST arrive newest first, but are shown oldest first. The shell keeps the newest pages if
 //! they are small. It only counts the others, and reads them again in order once it knows where the result begins.
 
-use super::follow::RETRY_PAUSE;
-use super::interrupt::{Interrupts, run_within};
+use super::interrupt::Interrupts;
 use super::output::Output;
 use super::response::UNFINISHED;
 use super::store::ParameterSources;
-use super::{ScriptTarget, Shell, StoreError};
+use super::{Shell, StoreError};
 use ql::Reason;
 use ql::ast::{Read, ReadStart, Statement};
 use ql::exec::{DEFAULT_LIMIT, Note};
 use ql::{MessagePosition, Parameters};
-use std::thread;
 use std::time::{Duration, Instant};
+use tokio::time::timeout;
 
 /// The LIMIT of a read that returns all messages.
 pub(super) const NO_LIMIT: u64 = i64::MAX.unsigned_abs();
@@ -204,15 +203,12 @@ impl Shell {
     fn fetch(&self, read: &Read) -> Result<Page, StoreError> {
         let mut failed_at = None;
         loop {
-            let store = self.store.clone();
             let script = Statement::Read(read.clone()).to_string();
-            let request = move || {
-                if let ScriptTarget::Remote(remote) = &store {
-                    remote.open_session();
-                }
-                store.execute(&script, &ParameterSources::new())
+            let request = async {
+                self.store.open_session().await;
+                self.store.execute(&script, &ParameterSources::new()).await
             };
-            let Some(response) = self.interruptible(|| run_within(PAGE_TIMEOUT, request))? else {
+            let Ok(response) = self.interruptible(async { timeout(PAGE_TIMEOUT, request).await })? else {
                 return Err(StoreError::Unusable(format!(
                     "{}: no response in time",
                     self.store.name()
@@ -229,7 +225,7 @@ impl Shell {
                     }
                 }
             }
-            self.interruptible(|| thread::sleep(RETRY_PAUSE))?;
+            self.pause()?;
         }
     }
 
@@ -240,18 +236,7 @@ impl Shell {
                 Err(error) if error.reason() == Reason::AboveQuota => {}
                 response => return response,
             }
-            self.interruptible(|| thread::sleep(RETRY_PAUSE))?;
-        }
-    }
-
-    /// Runs `work`. In the interactive shell, Ctrl-C ends the wait for it.
-    pub(super) fn interruptible<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, StoreError> {
-        match &self.interrupts {
-            Some(interrupts) => interrupts.run(work).ok_or(StoreError::Interrupted),
-            None => Ok(work()),
+            self.pause()?;
         }
     }
 }

@@ -6,12 +6,17 @@ mod network;
 
 pub(crate) use attempt::AttemptError;
 
+use super::interrupt::block_on;
 use super::store::{ParameterSources, StoreError};
 use addresses::{Addresses, Readiness};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use network::NetworkError;
 use parking_lot::Mutex;
 use ql::{ErrorDetails, Reason};
+use reqwest::{Client, RequestBuilder};
+use rustls::ClientConfig;
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,13 +26,11 @@ use zeroize::Zeroizing;
 
 /// The timeout of the requests that check the node's readiness, ask whether the members have joined, or end a session.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum size of a script's response, in bytes. A response may be larger than its messages, because each byte of
-/// binary data is written as two hex digits.
-const MAX_RESPONSE_BYTES: u64 = 1 << 30;
 
 /// A node at an HTTP address, or any of several members.
 pub struct Remote {
-    agent: ureq::Agent,
+    tls: ClientConfig,
+    client: Mutex<Client>,
     addresses: Addresses,
     scheme: &'static str,
     user: Mutex<Credentials>,
@@ -62,13 +65,14 @@ pub(super) enum Formation {
 
 struct NodeResponse {
     status: u16,
-    text: String,
+    body: Vec<u8>,
 }
 
 impl NodeResponse {
     /// The error in the body, if it has one.
     fn error(&self) -> Option<ErrorDetails> {
-        self.field("error").and_then(|_| serde_json::from_str(&self.text).ok())
+        self.field("error")
+            .and_then(|_| serde_json::from_slice(&self.body).ok())
     }
 
     /// Whether an authentication error names a statement. Earlier statements have then run, and must not be repeated.
@@ -78,7 +82,7 @@ impl NodeResponse {
 
     /// Returns the string in the field `name`, if the body is a JSON object with such a field.
     fn field(&self, name: &str) -> Option<String> {
-        let object = json_tree::parse(&self.text).ok()?;
+        let object = json_tree::parse(&self.body).ok()?;
         Some(object.get(name)?.as_str()?.to_owned())
     }
 }
@@ -91,8 +95,10 @@ impl Remote {
     /// # Errors
     /// The file contains no certificate.
     pub fn new(address: &str, ca: Option<&Path>, user: Option<(&str, Option<&str>)>) -> Result<Self, CertificateError> {
+        let tls = network::trusting(ca)?;
         let remote = Self {
-            agent: network::agent(ca)?,
+            client: Mutex::new(network::client(&tls, network::CONNECT_TIMEOUT)),
+            tls,
             addresses: Addresses::new(address),
             scheme: if ca.is_some() { "https" } else { "http" },
             user: Mutex::default(),
@@ -127,7 +133,7 @@ impl Remote {
 
     /// Exchanges the password for a session token, which later requests send instead. This is worth doing before a long
     /// series of requests.
-    pub(super) fn open_session(&self) {
+    pub(super) async fn open_session(&self) {
         let needed = {
             let user = self.user.lock();
             user.password.is_some() && user.session.is_none() && !user.no_session
@@ -136,7 +142,7 @@ impl Remote {
             return;
         }
         // Ignore a failure to open the session: requests then keep sending the password.
-        let opened = self.send("session", "").ok();
+        let opened = self.send("session", &Bytes::new()).await.ok();
         let token = opened.and_then(|opened| opened.field("token")).map(Zeroizing::new);
         let mut user = self.user.lock();
         user.no_session = token.is_none();
@@ -147,10 +153,10 @@ impl Remote {
     pub(super) fn close_session(&self) {
         let session = self.user.lock().session.take();
         if let Some(session) = session {
-            let request = self.agent.delete(self.url("session"));
-            let request = request.header("Authorization", session.as_str()).config();
+            let request = self.client.lock().delete(self.url("session"));
+            let request = request.header("Authorization", session.as_str());
             // Ignore errors: the session expires after twelve hours anyway.
-            let _ = request.timeout_global(Some(CONTROL_TIMEOUT)).build().call();
+            let _ = block_on(network::fetch(request.timeout(CONTROL_TIMEOUT)));
         }
     }
 
@@ -172,9 +178,7 @@ impl Remote {
 
     /// Asks the node at `address` whether these members have joined its store. The request has no credentials.
     pub(super) fn formation(&self, address: &str, members: &[(String, String)]) -> Formation {
-        let request = self.agent.get(format!("{}://{address}/formed", self.scheme));
-        let request = request.query_pairs(members.iter().cloned()).config();
-        match self.read(request.timeout_global(Some(CONTROL_TIMEOUT)).build().call()) {
+        match self.read(block_on(network::fetch(self.get(address, "formed").query(members)))) {
             Ok(response) if response.field("status").as_deref() == Some("formed") => Formation::Formed,
             Ok(response) if response.status == 409 => Formation::Undeclared,
             Ok(_) | Err(_) => Formation::Unknown,
@@ -182,9 +186,7 @@ impl Remote {
     }
 
     fn probe(&self, path: &str) -> Result<(), StoreError> {
-        let request = self.agent.get(self.url(path)).config();
-        let response = request.timeout_global(Some(CONTROL_TIMEOUT)).build().call();
-        let response = self.read(response)?;
+        let response = self.read(block_on(network::fetch(self.get(self.address(), path))))?;
         if response.status == 200 {
             return Ok(());
         }
@@ -195,15 +197,17 @@ impl Remote {
     }
 
     /// Runs a script and returns its results in TessariQL.
-    pub(super) fn execute(&self, script: &str, parameters: &ParameterSources) -> Result<String, StoreError> {
-        let body = serde_json::json!({ "script": script, "parameters": parameters }).to_string();
-        let mut response = self.send("script", &body)?;
+    pub(super) async fn execute(&self, script: &str, parameters: &ParameterSources) -> Result<String, StoreError> {
+        let body = serde_json::json!({ "script": script, "parameters": parameters })
+            .to_string()
+            .into();
+        let mut response = self.send("script", &body).await?;
         if response.status == 401 && !response.has_run() && self.user.lock().session.take().is_some() {
             // The session has ended, so the script did not run. Send it again with the password.
-            response = self.send("script", &body)?;
+            response = self.send("script", &body).await?;
         }
         if response.status == 200 {
-            return Ok(response.text);
+            return String::from_utf8(response.body).map_err(|_| self.unusable("not a tessaridb node (200)"));
         }
         Err(self.refusal(&response))
     }
@@ -225,21 +229,20 @@ impl Remote {
         error
     }
 
-    /// A function that asks the member at an address whether it is ready.
-    fn readiness_probe(&self) -> impl Fn(&str) -> Readiness + Clone + Send + use<> {
-        let (agent, scheme) = (self.agent.clone(), self.scheme);
-        move |address| {
-            let request = agent.get(format!("{scheme}://{address}/ready")).config();
-            match request.timeout_global(Some(CONTROL_TIMEOUT)).build().call() {
-                Ok(response) => Ok(response.status() == 200),
-                Err(error) => Err(format!("{address}: {}", network::explain_probe(&error))),
-            }
+    /// Asks the member at `address` whether it is ready.
+    async fn readiness(&self, address: &str) -> Readiness {
+        match network::fetch(self.get(address, "ready")).await {
+            Ok((status, _)) => Ok(status == 200),
+            Err(error) => Err(format!("{address}: {}", error.explain_probe())),
         }
     }
 
     /// Chooses the member for the next request, if there are several.
-    fn choose(&self) -> Result<(), StoreError> {
-        let is_ready = self.addresses.choose(self.readiness_probe());
+    async fn choose(&self) -> Result<(), StoreError> {
+        let is_ready = self
+            .addresses
+            .choose(async |address| self.readiness(address).await)
+            .await;
         let is_ready = is_ready.map_err(StoreError::Unusable)?;
         self.responded.fetch_or(is_ready, Ordering::Relaxed);
         Ok(())
@@ -249,26 +252,30 @@ impl Remote {
         format!("{}://{}/{path}", self.scheme, self.address())
     }
 
+    /// A request without credentials, on a connection of its own.
+    fn get(&self, address: &str, path: &str) -> RequestBuilder {
+        let client = network::client(&self.tls, CONTROL_TIMEOUT * 9 / 10);
+        client
+            .get(format!("{}://{address}/{path}", self.scheme))
+            .timeout(CONTROL_TIMEOUT)
+    }
+
     /// Posts `body`. It goes to a second member only if the first has certainly not received it.
-    fn send(&self, path: &str, body: &str) -> Result<NodeResponse, StoreError> {
-        let post = || {
-            self.choose()
-                .map(|()| self.post(path, "application/json", "text/plain").send(body))
-        };
-        let mut response = post()?;
-        if self.addresses.has_several() && response.as_ref().is_err_and(network::was_not_sent) {
+    async fn send(&self, path: &str, body: &Bytes) -> Result<NodeResponse, StoreError> {
+        let post = || network::fetch(self.post(path, "application/json", "text/plain").body(body.clone()));
+        self.choose().await?;
+        let mut response = post().await;
+        if self.addresses.has_several() && matches!(response, Err(NetworkError::NotSent(_))) {
             self.addresses.note_failure();
-            response = post()?;
+            self.choose().await?;
+            response = post().await;
         }
         self.read(response)
     }
 
-    fn post(&self, path: &str, content_type: &str, accept: &str) -> ureq::RequestBuilder<ureq::typestate::WithBody> {
-        let mut request = self
-            .agent
-            .post(self.url(path))
-            .header("Content-Type", content_type)
-            .header("Accept", accept);
+    fn post(&self, path: &str, content_type: &str, accept: &str) -> RequestBuilder {
+        let request = self.client.lock().post(self.url(path));
+        let mut request = request.header("Content-Type", content_type).header("Accept", accept);
         let authorization = {
             let user = self.user.lock();
             user.session.clone().or_else(|| user.password.clone())
@@ -279,20 +286,9 @@ impl Remote {
         request
     }
 
-    fn read(
-        &self,
-        response: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
-    ) -> Result<NodeResponse, StoreError> {
-        let mut response = response.map_err(|error| self.network_error(&error))?;
-        let text = response
-            .body_mut()
-            .with_config()
-            .limit(MAX_RESPONSE_BYTES)
-            .read_to_string();
-        let response = NodeResponse {
-            status: response.status().as_u16(),
-            text: text.map_err(|error| self.network_error(&error))?,
-        };
+    fn read(&self, response: Result<(u16, Vec<u8>), NetworkError>) -> Result<NodeResponse, StoreError> {
+        let (status, body) = response.map_err(|error| self.network_error(&error))?;
+        let response = NodeResponse { status, body };
         if response.status == 400 && response.error().is_some_and(|error| error.reason == Reason::NeedsTls) {
             let advice = "it needs TLS: add --tls-authority with its CA certificate";
             return Err(self.unusable(advice));
@@ -306,8 +302,8 @@ impl Remote {
     }
 
     /// Explains a failed request. The next request may go to another member.
-    fn network_error(&self, error: &ureq::Error) -> StoreError {
+    fn network_error(&self, error: &NetworkError) -> StoreError {
         self.addresses.note_failure();
-        self.unusable(network::explain(error, self.has_responded()))
+        self.unusable(error.explain(self.has_responded()))
     }
 }

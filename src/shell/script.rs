@@ -6,7 +6,7 @@
 use super::output::Output;
 use super::paging::NO_LIMIT;
 use super::positions::{Printed, TopicEnds, number};
-use super::{ScriptTarget, Shell, StoreError, response};
+use super::{Shell, StoreError, response};
 use ql::ast::{LocatedStatement, ResetTarget, Statement, TrimTopic};
 use ql::{ErrorDetails, Exports, MessagePosition, Span, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,7 @@ impl Shell {
     /// Runs a script, and writes all its results.
     pub(super) fn run_in_steps(&mut self, script: &str, output: &mut Output<'_>) -> Result<(), StoreError> {
         // A script that does not parse is sent whole. The store then refuses it whole, unless it is of a later release.
-        let parsed = ql::parse_parameters((*self.parameters).clone()).and_then(|values| ql::parse(script, &values));
+        let parsed = ql::parse_parameters(self.parameters.clone()).and_then(|values| ql::parse(script, &values));
         let Some(statements) = parsed.ok().filter(|statements| statements.iter().any(is_read)) else {
             return output.show(&self.execute(script)?);
         };
@@ -87,8 +87,8 @@ impl Shell {
                     .."the output was closed, so this and all later statements did not run".into()
                 }));
             }
-            if let (2, ScriptTarget::Remote(remote)) = (index, &self.store) {
-                remote.open_session();
+            if index == 2 {
+                self.interruptible(self.store.open_session())?;
             }
             let is_selected = needs_selection(&step[0].statement);
             let prefix = if is_selected { selected.prefix() } else { String::new() };

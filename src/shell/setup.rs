@@ -7,7 +7,6 @@ use ql::ast::{Setup, Statement};
 use ql::{Reason, SourceWordKind, Value, source_words};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use terminal::{errln, shell_word};
 
 /// The exit status of a dry run that has found differences.
@@ -76,7 +75,7 @@ impl ApplyArgs {
         if source_words(&setup).is_empty() {
             return Err(unreadable(&self.file, &"the file has no statement"));
         }
-        shell.parameters = Arc::new(self.passwords(&setup)?);
+        shell.parameters = self.passwords(&setup)?;
         shell.contact()?;
         let plan = self.send(&shell, None, &setup)?;
         print(&describe(&plan))?;

@@ -9,7 +9,7 @@ use super::text::{bytes, shown};
 use super::{ReportFormat, Shell, StoreError, response};
 use ql::Value;
 use std::io::Write;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use terminal::{errln, escape};
 
 /// How long a node has to report the store's health. The node may have to wait for other members.
@@ -36,10 +36,12 @@ impl Shell {
         // Contact the store before `HEALTH_TIMEOUT` starts, because the user may have to type a password first.
         let health = self.contact().and_then(|()| {
             let late = || StoreError::Unusable(format!("no response within {} seconds", HEALTH_TIMEOUT.as_secs()));
-            let request = move || self.health_and_node().map(|parts| (self, parts));
-            let (shell, [health, node]) = run_within(HEALTH_TIMEOUT, request).ok_or_else(late)??;
-            // The load has its own time limit, so that it can't make the health late.
-            Ok(shell.screen(&health, &node, &shell.load()))
+            let end = Instant::now() + HEALTH_TIMEOUT;
+            self.health_by(|script| {
+                let left = end.saturating_duration_since(Instant::now());
+                let text = run_within(left, self.store.execute(script, &ParameterSources::new()));
+                Ok(response::value(&text.ok_or_else(late)??))
+            })
         });
         match health {
             Ok(health) => {
@@ -58,25 +60,26 @@ impl Shell {
     }
 
     pub(super) fn health(&self) -> Result<Health, StoreError> {
-        let [health, node] = self.health_and_node()?;
-        Ok(self.screen(&health, &node, &self.load()))
+        self.health_by(|script| self.info(script))
     }
 
-    fn health_and_node(&self) -> Result<[Value; 2], StoreError> {
-        let health = self.info("INFO FOR HEALTH")?;
-        let node = match self.info("INFO FOR NODE") {
+    fn health_by(&self, info: impl Fn(&str) -> Result<Value, StoreError>) -> Result<Health, StoreError> {
+        let health = info("INFO FOR HEALTH")?;
+        let node = match info("INFO FOR NODE") {
             // Only users whose scope is the whole store may run that statement.
             Err(StoreError::Failed(_)) => Value::None,
             node => node?,
         };
-        Ok([health, node])
+        // The load has its own time limit, so that it can't make the health late.
+        Ok(self.screen(&health, &node, &self.load()))
     }
 
     /// The result of `INFO FOR LOAD`, or an object with the field `error`.
     fn load(&self) -> Value {
-        let store = self.store.clone();
-        let request = move || store.execute("INFO FOR LOAD", &ParameterSources::new());
-        let error = match run_within(LOAD_TIMEOUT, request) {
+        let error = match run_within(
+            LOAD_TIMEOUT,
+            self.store.execute("INFO FOR LOAD", &ParameterSources::new()),
+        ) {
             Some(Ok(text)) => return response::value(&text),
             Some(Err(error)) => error.to_string(),
             None => format!("no response within {} seconds", LOAD_TIMEOUT.as_secs()),

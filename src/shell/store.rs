@@ -100,10 +100,10 @@ impl StoreError {
 pub(super) type ParameterSources = BTreeMap<String, String>;
 
 impl ScriptTarget {
-    /// Runs a script and returns its results in TessariQL. Blocks.
-    pub(super) fn execute(&self, script: &str, parameters: &ParameterSources) -> Result<String, StoreError> {
+    /// Runs a script and returns its results in TessariQL.
+    pub(super) async fn execute(&self, script: &str, parameters: &ParameterSources) -> Result<String, StoreError> {
         let (scripts, caller, runtime) = match self {
-            Self::Remote(remote) => return remote.execute(script, parameters),
+            Self::Remote(remote) => return remote.execute(script, parameters).await,
             Self::Local {
                 scripts,
                 caller,
@@ -115,12 +115,18 @@ impl ScriptTarget {
         let caller = Caller::new(caller.subject.clone(), caller.origin);
         let parameters = ql::parse_parameters(parameters.clone()).map_err(ql::ScriptError::from)?;
         let script = script.to_owned();
-        // Spawn the script as a task instead of running it on this thread, so that closing the store cancels it. After
-        // Ctrl-C, the shell may close the store while this thread still waits. The wait then ends with an error.
+        // A task of the store, so that Ctrl-C does not cancel the script midway.
         let running = runtime.spawn(async move { scripts.execute(caller, script.into(), parameters).await });
         let ended = |error: JoinError| StoreError::Unusable(format!("the script ended early: {error}"));
-        let results = runtime.block_on(running).map_err(ended)??;
+        let results = running.await.map_err(ended)??;
         Ok(results.iter().map(Outcome::to_string).collect())
+    }
+
+    /// Prepares a long series of scripts: see [`Remote::open_session`].
+    pub(super) async fn open_session(&self) {
+        if let Self::Remote(remote) = self {
+            remote.open_session().await;
+        }
     }
 
     /// The data directory of a local store, or the address of a remote node.

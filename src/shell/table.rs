@@ -1,11 +1,12 @@
 //! Formats responses as tables, or as lists where a table would not fit.
 
 use super::response::{Part, parts};
-use super::text::{headers, shown, width};
+use super::text::{headers, shown};
 use ql::{Object, Value};
 use std::fmt::Alignment;
 use std::fmt::Write;
 use terminal::escape;
+use unicode_width::UnicodeWidthStr;
 
 /// The fields of a message or an object, in the order of their columns.
 pub(super) type Row = Vec<(String, Value)>;
@@ -130,7 +131,7 @@ impl<'r> Column<'r> {
         };
         Self {
             name,
-            width: cells.iter().map(|cell| width(cell)).max().unwrap_or(0).max(width(name)),
+            width: cells.iter().map(|cell| cell.width()).fold(name.width(), usize::max),
             alignment: if values.clone().all(is_number) {
                 Alignment::Right
             } else {
@@ -161,7 +162,7 @@ fn table(out: &mut String, columns: &[Column<'_>], screen: usize) {
 }
 
 fn pad(text: &str, to: usize, alignment: Alignment) -> String {
-    let blanks = " ".repeat(to.min(MAX_PADDING).saturating_sub(width(text)));
+    let blanks = " ".repeat(to.min(MAX_PADDING).saturating_sub(text.width()));
     match alignment {
         Alignment::Right => blanks + text,
         _ => text.to_owned() + &blanks,
@@ -172,7 +173,7 @@ fn pad(text: &str, to: usize, alignment: Alignment) -> String {
 pub(super) fn list(out: &mut String, fields: &[(String, Value)]) {
     let mut flat = Vec::new();
     fields.iter().for_each(|(name, value)| flatten(name, value, &mut flat));
-    let most = flat.iter().map(|(name, _)| width(name)).max().unwrap_or(0);
+    let most = flat.iter().map(|(name, _)| name.width()).max().unwrap_or(0);
     for (name, value) in flat {
         line(out, &format!("{} | {value}", pad(&name, most, Alignment::Left)));
     }
@@ -292,6 +293,15 @@ mod tests {
              1 |        7 |        2 |      | 0x00ff\n\
              (2 rows)\n-- lapsed: 3\n"
         );
+    }
+
+    #[test]
+    fn columns_line_up_after_wide_and_combining_characters() {
+        for (text, width) in [("漢字", 4), ("e\u{301}", 1), ("✅", 2), ("👩\u{200d}🚀", 2), ("น้ำ", 2)] {
+            let table = WIDE.show(&format!("[{{ a: '{text}', b: 1 }}, {{ a: 'abcde', b: 2 }}]\n"));
+            let row = format!(" {text}{} | 1\n", " ".repeat(5 - width));
+            assert!(table.contains(&row), "{table}");
+        }
     }
 
     #[test]

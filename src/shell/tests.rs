@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use ql::ast::{Declaration, Statement};
 use ql::exec::{Execution, Outcome, Scripts};
 use ql::{ErrorKind, Parameters, parse_bytes};
+use std::sync::Arc;
 use tls::Acceptor;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;

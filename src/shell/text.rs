@@ -6,18 +6,6 @@ use std::time::Duration;
 /// How many bytes of a binary value are shown in hex.
 const MAX_HEX_BYTES: usize = 32;
 
-/// Columns that a text takes on a terminal. Exact for common scripts, not for every emoji.
-pub(super) fn width(text: &str) -> usize {
-    let columns = |c: char| match c {
-        '\u{300}'..='\u{36f}' | '\u{200b}'..='\u{200d}' | '\u{fe00}'..='\u{fe0f}' => 0,
-        '\u{1100}'..='\u{115f}' | '\u{2e80}'..='\u{a4cf}' | '\u{ac00}'..='\u{d7a3}' | '\u{f900}'..='\u{faff}' => 2,
-        '\u{fe30}'..='\u{fe6f}' | '\u{ff00}'..='\u{ff60}' | '\u{ffe0}'..='\u{ffe6}' => 2,
-        '\u{1f300}'..='\u{1faff}' | '\u{20000}'..='\u{3fffd}' => 2,
-        _ => 1,
-    };
-    text.chars().map(columns).sum()
-}
-
 /// Formats a value for people: strings without quotes, bytes as text if they are printable, and `NULL` as nothing.
 pub(super) fn shown(value: &Value) -> String {
     match value {
@@ -150,12 +138,5 @@ mod tests {
             panic!("no array")
         };
         assert_eq!(headers(&list), "source=web, x=");
-    }
-
-    #[test]
-    fn wide_and_combining_characters_are_measured() {
-        assert_eq!(width("abc"), 3);
-        assert_eq!(width("漢字"), 4);
-        assert_eq!(width("e\u{301}"), 1);
     }
 }

@@ -5,6 +5,7 @@ pub mod client_certificates;
 pub mod docs;
 pub mod full_pipe;
 pub mod group_member;
+pub mod http;
 pub mod load;
 pub mod machine;
 pub mod postgres;

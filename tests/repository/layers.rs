@@ -81,9 +81,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("src/http/script.rs", 1, "the client"),
     ("src/log/logs.rs", 1, "the checkpoint that joins the threads"),
     ("src/logging/lib.rs", 1, "the count of dropped lines"),
-    ("src/shell/interrupt.rs", 1, "the shell"),
     ("src/shell/pipe/input.rs", 1, "the user of the command"),
-    ("src/shell/remote/addresses.rs", 1, "the shell"),
     ("src/shell/store.rs", 1, "the shell"),
 ];
 

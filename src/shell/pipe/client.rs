@@ -3,7 +3,7 @@
 use super::report;
 use crate::StoreError;
 use crate::admin::resolve_topic;
-use crate::interrupt::run_unless;
+use crate::interrupt::{run_unless, until_set};
 use crate::remote::{AttemptError, Remote};
 use bytes::Bytes;
 use ql::ast::TopicName;
@@ -13,16 +13,15 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
-use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+use tokio::signal::unix::SignalKind;
+use tokio::time::sleep;
 
 /// The bounds on the bytes of records in one request or response.
 pub(super) const MIN_WINDOW: usize = 64 << 10;
 const MAX_WINDOW: usize = 4 << 20;
-/// A node closes a connection after 10 idle seconds. A request at that moment would have an unknown outcome.
-const MAX_IDLE: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// After this time without a response, a member must show that it still runs.
 const SILENCE: Duration = Duration::from_secs(3);
@@ -52,15 +51,21 @@ impl StopSignal {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Runs `work`. Returns `None` if it has not ended a few seconds after a signal, or if `is_lost` returns true.
-    pub(super) fn run<T: Send + 'static>(
-        &self,
-        is_lost: impl Fn() -> bool,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
-        let noticed = OnceCell::new();
-        let is_over = || self.is_set() && noticed.get_or_init(Instant::now).elapsed() > GRACE_PERIOD;
-        run_unless(|| is_over() || is_lost(), work)
+    /// Waits for a signal, and then for `grace`.
+    async fn wait(&self, grace: Duration) {
+        tokio::select! {
+            () = until_set(&self.0, SignalKind::interrupt()) => {}
+            () = until_set(&self.0, SignalKind::terminate()) => {}
+        }
+        sleep(grace).await;
+    }
+
+    /// Runs `work` on another thread. Returns `None` if it has not ended a few seconds after a signal.
+    pub(super) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        run_unless(self.wait(GRACE_PERIOD), async {
+            tokio::task::spawn_blocking(work).await
+        })?
+        .ok()
     }
 }
 
@@ -108,7 +113,7 @@ pub(super) fn malformed() -> AttemptError {
 }
 
 pub(super) struct StatementClient {
-    remote: Arc<Remote>,
+    remote: Remote,
     /// Limits the wait for one response, and the time for which a statement is repeated.
     timeout: Duration,
     pub(super) stop: StopSignal,
@@ -121,9 +126,11 @@ pub(super) struct StatementClient {
 
 impl StatementClient {
     pub(super) fn new(remote: Remote, timeout_seconds: u32) -> Self {
+        let timeout = Duration::from_secs(timeout_seconds.into());
+        remote.reconnect(timeout);
         Self {
-            remote: Arc::new(remote),
-            timeout: Duration::from_secs(timeout_seconds.into()),
+            remote,
+            timeout,
             stop: StopSignal::catch(),
             window: MIN_WINDOW,
             had_unknown_outcome: false,
@@ -157,13 +164,12 @@ impl StatementClient {
     }
 
     /// Does not repeat the request if the node has never responded, because the address is probably wrong.
-    pub(super) fn post(&mut self, path: &'static str, body: Bytes, repeat: Repeat) -> Result<Bytes, AttemptError> {
+    pub(super) fn post(&mut self, path: &str, body: Bytes, repeat: Repeat) -> Result<Bytes, AttemptError> {
         // The time for retries counts from the first failure, because that may itself have been a timeout.
         let mut deadline = None;
-        let mut max_idle = MAX_IDLE;
         self.had_unknown_outcome = false;
         loop {
-            let failure = match self.attempt(path, body.clone(), max_idle, repeat) {
+            let failure = match self.attempt(path, body.clone(), repeat) {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
@@ -184,35 +190,32 @@ impl StatementClient {
             }
             // Connect again: a member that was cut off refuses its old connections, and a load balancer may choose
             // another member.
-            max_idle = Duration::ZERO;
+            self.remote.reconnect(self.timeout);
             std::thread::sleep(RETRY_DELAY);
         }
     }
 
-    fn attempt(
-        &mut self,
-        path: &'static str,
-        body: Bytes,
-        max_idle: Duration,
-        repeat: Repeat,
-    ) -> Result<Bytes, AttemptError> {
-        let remote = self.remote.clone();
-        let timeout = self.timeout + WAIT;
+    fn attempt(&mut self, path: &str, body: Bytes, repeat: Repeat) -> Result<Bytes, AttemptError> {
         let sent = body.len();
         let begun = Instant::now();
-        let request = move || remote.attempt(path, &body, max_idle, timeout);
+        let grace = match repeat {
+            Repeat::UntilStopped => Duration::ZERO,
+            _ => GRACE_PERIOD,
+        };
         // A slow response may be due to a quota. Only a member that does not respond at all is left for another one.
-        let checked = Cell::new(begun);
-        let is_lost = || {
-            let is_due = checked.get().elapsed() > SILENCE;
-            let is_lost = is_due && self.remote.leave_if_silent();
-            checked.update(|at| if is_due { Instant::now() } else { at });
-            is_lost
+        let lost = async {
+            sleep(SILENCE).await;
+            while !self.remote.leave_if_silent().await {
+                sleep(SILENCE).await;
+            }
         };
-        let response = match repeat {
-            Repeat::UntilStopped => run_unless(|| self.stop.is_set() || is_lost(), request),
-            _ => self.stop.run(is_lost, request),
+        let given_up = async {
+            tokio::select! {
+                () = self.stop.wait(grace) => {}
+                () = lost => {}
+            }
         };
+        let response = run_unless(given_up, self.remote.attempt(path, body, self.timeout + WAIT));
         let response = response.ok_or_else(|| AttemptError::Unknown("stopped waiting for the response".into()))??;
         if begun.elapsed() > 2 * WAIT {
             self.window = MIN_WINDOW.max(self.window / 2);

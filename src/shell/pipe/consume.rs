@@ -113,7 +113,6 @@ impl ConsumeArgs {
         let stop = client.stop.clone();
         // Use another thread, so that a signal also ends a write to a pipe that is not read.
         let status = stop.run(
-            || false,
             move || match Consumer::start(&flags, &mut client).and_then(Consumer::run) {
                 Ok(()) => 0,
                 Err(ConsumeError::Output(error)) if error.kind() == ErrorKind::BrokenPipe => 0,

@@ -1,8 +1,9 @@
 //! The addresses of `--at`, and the choice of a member that responds.
 
+use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
-use std::sync::mpsc;
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// How long a member may take to respond before the next one is asked, too.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -52,27 +53,25 @@ impl Addresses {
     ///
     /// # Errors
     /// No member responds. The text has the cause for each.
-    pub(super) fn choose(&self, probe: impl Fn(&str) -> Readiness + Clone + Send + 'static) -> Result<bool, String> {
+    pub(super) async fn choose(&self, probe: impl AsyncFn(&str) -> Readiness) -> Result<bool, String> {
         let choice = *self.choice.lock();
         if !self.has_several() || (choice.is_made && !choice.has_failed) {
             return Ok(false);
         }
         let first = choice.index + usize::from(choice.has_failed);
-        let (sender, results) = mpsc::channel();
+        let probe = &probe;
+        let mut results = FuturesUnordered::new();
         let mut responses = Vec::new();
         let has_ready = |responses: &[(usize, Readiness)]| matches!(responses.last(), Some((_, Ok(true))));
         for index in (first..first + self.all.len()).map(|index| index % self.all.len()) {
-            let (sender, probe, address) = (sender.clone(), probe.clone(), self.all[index].clone());
-            // Sending fails if another member has been chosen meanwhile.
-            std::thread::spawn(move || drop(sender.send((index, probe(&address)))));
-            responses.extend(results.recv_timeout(HEAD_START));
+            results.push(async move { (index, probe(&self.all[index]).await) });
+            responses.extend(timeout(HEAD_START, results.next()).await.ok().flatten());
             if has_ready(&responses) {
                 break;
             }
         }
-        drop(sender);
         while !has_ready(&responses)
-            && let Ok(response) = results.recv()
+            && let Some(response) = results.next().await
         {
             responses.push(response);
         }
@@ -93,21 +92,20 @@ impl Addresses {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::interrupt::block_on;
 
-    fn probe(address: &str) -> Readiness {
+    async fn probe(address: &str) -> Readiness {
         match address.split(':').next() {
             Some("ready") => Ok(true),
             Some("starting") => Ok(false),
-            Some("frozen") => loop {
-                std::thread::park();
-            },
+            Some("frozen") => std::future::pending().await,
             _ => Err(format!("{address}: refused")),
         }
     }
 
     fn chosen(list: &str) -> Result<String, String> {
         let addresses = Addresses::new(list);
-        addresses.choose(probe).map(|_| addresses.current().to_owned())
+        block_on(addresses.choose(probe)).map(|_| addresses.current().to_owned())
     }
 
     #[test]
@@ -125,12 +123,12 @@ mod tests {
     #[test]
     fn a_member_is_kept_until_it_fails() {
         let addresses = Addresses::new("ready:1,starting:2");
-        addresses.choose(probe).unwrap();
-        let others = |address: &str| Ok(address != "ready:1");
-        addresses.choose(others).unwrap();
+        block_on(addresses.choose(probe)).unwrap();
+        let others = async |address: &str| Ok(address != "ready:1");
+        block_on(addresses.choose(others)).unwrap();
         assert_eq!(addresses.current(), "ready:1");
         addresses.note_failure();
-        addresses.choose(others).unwrap();
+        block_on(addresses.choose(others)).unwrap();
         assert_eq!(addresses.current(), "starting:2");
     }
 }

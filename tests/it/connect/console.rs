@@ -1,13 +1,13 @@
 //! What a node shows of connectors, and of records that have a schema.
 
 use super::file::ConnectorFile;
+use crate::support::http;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use harness::install;
 use harness::process::Process;
 use harness::registry::RegistryServer;
 use harness::wait::until_some;
 use serde_json::{Value, json};
-use std::assert_matches;
 use tokio::runtime::Runtime;
 
 const PAYMENT: &str = r#"{"type": "record", "name": "Payment", "fields": [{"name": "cents", "type": "long"}]}"#;
@@ -24,10 +24,17 @@ fn node(runtime: &Runtime) -> (Process, RegistryServer) {
 }
 
 fn info(node: &Process, subject: &str) -> Value {
-    let request = ureq::post(format!("http://127.0.0.1:{}/script", node.http));
-    let mut response = request.send(format!("INFO FOR {subject}")).expect("a response");
-    let body: Value = serde_json::from_reader(response.body_mut().as_reader()).expect("JSON");
-    body["results"][0]["value"].clone()
+    let url = format!("http://127.0.0.1:{}/script", node.http);
+    let (_, body) = http::post(&url, &[], format!("INFO FOR {subject}")).expect("a response");
+    serde_json::from_slice::<Value>(&body).expect("JSON")["results"][0]["value"].clone()
+}
+
+/// The status and the body of the response to `/decode`. `login` is a user's name and password.
+fn request_decoding(node: &Process, login: &str, body: &Value) -> (u16, Value) {
+    let url = format!("http://127.0.0.1:{}/decode", node.http);
+    let basic = format!("Basic {}", BASE64_STANDARD.encode(login));
+    let (status, body) = http::post(&url, &[("authorization", &basic)], body.to_string()).expect("a response");
+    (status, serde_json::from_slice(&body).expect("JSON"))
 }
 
 /// Runs the connector `fraud` until the node knows it, and stops it. Then publishes a payment of 500 cents.
@@ -101,16 +108,9 @@ fn a_node_decodes_all_three_formats_for_the_readers_of_a_topic() {
             {"is_key": false, "bytes": "0000000009"},
         ]);
         let body = json!({"namespace": "shop", "database": "orders", "topic": "payments", "parts": parts});
-        let request = ureq::post(format!("http://127.0.0.1:{}/decode", node.http));
-        let request = request.header(
-            "authorization",
-            format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:correct horse"))),
-        );
-        request
-            .send(body.to_string())
-            .map(|mut response| response.body_mut().read_to_string().expect("text"))
+        request_decoding(&node, &format!("{user}:correct horse"), &body)
     };
-    let response: Value = serde_json::from_str(&decode("owner").expect("a response")).expect("JSON");
+    let (_, response) = decode("owner");
     let parts = &response["parts"];
     assert_eq!(
         [0, 1, 2].map(|at| &parts[at]["json"]),
@@ -118,8 +118,8 @@ fn a_node_decodes_all_three_formats_for_the_readers_of_a_topic() {
     );
     assert_eq!(parts[3]["error"], "schema 9: the registry does not know it");
     assert!(registry.requests()[0].contains("subject=payments-value"));
-    assert_matches!(decode("other"), Err(ureq::Error::StatusCode(403)));
-    assert_matches!(decode("stranger"), Err(ureq::Error::StatusCode(401)));
+    assert_eq!(decode("other").0, 403);
+    assert_eq!(decode("stranger").0, 401);
 }
 
 #[test]
@@ -175,10 +175,7 @@ fn a_team_gets_only_the_schemas_of_its_own_topics() {
     for topic in ["t", "payments"] {
         let parts = [own, 1, 9].map(|id| json!({"is_key": false, "bytes": format!("00{id:08x}e807")}));
         let body = json!({"namespace": "shop", "database": "team", "topic": topic, "parts": parts});
-        let request = ureq::post(format!("http://127.0.0.1:{}/decode", node.http));
-        let request = request.header("authorization", format!("Basic {}", BASE64_STANDARD.encode("team:p")));
-        let mut response = request.send(body.to_string()).expect("a response");
-        let response: Value = serde_json::from_reader(response.body_mut().as_reader()).expect("JSON");
+        let (_, response) = request_decoding(&node, "team:p", &body);
         let parts = &response["parts"];
         assert_eq!(parts[0]["json"], r#"{"mine":500}"#);
         for (at, id) in [(1, 1), (2, 9)] {

@@ -2,12 +2,12 @@
 
 use super::file::{ConnectorFile, read};
 use super::poison::framed;
+use crate::support::http;
 use harness::daemon::free_port;
 use harness::process::Process;
 use harness::registry::{Fault, RegistryServer};
 use harness::wait::until_some;
 use std::io::{BufRead, BufReader, Write};
-use ureq::Agent;
 
 const TOKEN: &str = "a token of the test";
 
@@ -15,7 +15,6 @@ const TOKEN: &str = "a token of the test";
 struct Client {
     _file: ConnectorFile,
     address: String,
-    agent: Agent,
 }
 
 impl Client {
@@ -29,27 +28,20 @@ impl Client {
         let connector = ConnectorFile::new(node, &settings);
         std::fs::write(connector.dir.path().join("token"), format!("{TOKEN}\n")).expect("a file");
         let running = connector.start("run", &[]);
-        let config = Agent::config_builder().http_status_as_error(false).build();
         let client = Self {
             _file: connector,
             address: format!("http://127.0.0.1:{port}/topics"),
-            agent: config.into(),
         };
-        until_some("the endpoint responds", || {
-            client.agent.get(&client.address).call().ok()
-        });
+        until_some("the endpoint responds", || http::post(&client.address, &[], "").ok());
         (client, running)
     }
 
     fn post(&self, topic: &str, headers: &[(&str, &str)], body: &str) -> (u16, String) {
-        let mut request = self.agent.post(format!("{}/{topic}", self.address));
-        request = request.header("authorization", format!("Bearer {TOKEN}"));
-        for (name, value) in headers {
-            request = request.header(*name, *value);
-        }
-        let mut response = request.send(body).expect("a response");
-        let status = response.status().as_u16();
-        (status, response.body_mut().read_to_string().expect("a body"))
+        let bearer = format!("Bearer {TOKEN}");
+        let headers = [&[("authorization", bearer.as_str())], headers].concat();
+        let response = http::post(&format!("{}/{topic}", self.address), &headers, body.to_owned());
+        let (status, body) = response.expect("a response");
+        (status, String::from_utf8(body.into()).expect("text"))
     }
 }
 
@@ -146,8 +138,7 @@ fn each_refusal_has_its_status() {
     assert_eq!(post("payments", JSON, &nested), 422);
 
     let address = format!("{}/payments", client.address);
-    let stranger = client.agent.post(&address).header("content-type", "application/json");
-    assert_eq!(stranger.send(record).expect("a response").status(), 401);
+    assert_eq!(http::post(&address, &[JSON], record).expect("a response").0, 401);
     assert_eq!(read(&node, "payments").len(), 0);
 }
 

@@ -39,22 +39,12 @@ impl Migrator {
     /// The status and the body of the first response that is final.
     fn send(&self, request: &MigrationRequest, batches: &[u8]) -> (u16, Bytes) {
         let body = [&migration_api::encode(request)[..], batches].concat();
-        let basic = BASE64_STANDARD.encode(format!("{}:{PASSWORD}", self.user));
-        let agent = ureq::Agent::config_builder()
-            .http_status_as_error(false)
-            .proxy(None)
-            .build()
-            .new_agent();
+        let basic = format!("Basic {}", BASE64_STANDARD.encode(format!("{}:{PASSWORD}", self.user)));
+        let url = format!("http://127.0.0.1:{}{}", self.port, migration_api::PATH);
         eventually("the store is available", || {
-            let request = agent.post(format!("http://127.0.0.1:{}{}", self.port, migration_api::PATH));
-            let sent = request
-                .header("Authorization", format!("Basic {basic}"))
-                .send(&body[..]);
-            let mut response = sent.map_err(|error| error.to_string())?;
-            let body = Bytes::from(response.body_mut().read_to_vec().expect("a body"));
-            match response.status().as_u16() {
-                503 => Err(format!("{body:?}")),
-                status => Ok((status, body)),
+            match crate::support::http::post(&url, &[("authorization", &basic)], body.clone()) {
+                Ok((503, body)) => Err(format!("{body:?}")),
+                response => response.map_err(|error| format!("{error:?}")),
             }
         })
     }

@@ -1,5 +1,6 @@
 //! The shell as someone at a terminal sees it, and `tessaridb status`.
 
+mod cancelling;
 mod escaping;
 mod exports;
 mod paging;
