@@ -3,6 +3,7 @@
 //! librdkafka's own token client needs libcurl. The token callback of `rdkafka` blocks the polling thread, and cannot
 //! send SASL extensions. So a single task fetches the tokens, and passes them to all Kafka clients of the process.
 
+mod aws;
 mod msk;
 mod oidc;
 

@@ -15,6 +15,13 @@ pub const NO_DISK_WARNINGS: [(&str, &str); 2] = [
     ("TESSARIDB_DISK_WARNING_SECONDS", "0"),
 ];
 
+/// Variables that keep a program without AWS credentials from asking the machine's real instance metadata service. They
+/// name a closed port on loopback.
+pub const NO_INSTANCE_ROLE: [(&str, &str); 2] = [
+    ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1:1"),
+    ("AWS_METADATA_ENDPOINT", "http://127.0.0.1:1"),
+];
+
 const FIRST_NODE_ID: usize = 0xc0ffee;
 
 /// The fixed node id of the member with this number. Numbers count from 0.
@@ -29,7 +36,7 @@ pub(crate) fn node_number(id: &str) -> Option<usize> {
 
 /// Adds the arguments of a node to a command that runs tessaridb.
 pub fn add_node_arguments(command: &mut Command, data: &Path, host: &str, http: u16, kafka: u16) {
-    command.envs(NO_DISK_WARNINGS);
+    command.envs(NO_DISK_WARNINGS).envs(NO_INSTANCE_ROLE);
     command.arg(data);
     command.args(["--serve", &format!("{host}:{http}")]);
     command.args(["--kafka", &format!("{host}:{kafka}")]);

@@ -4,7 +4,7 @@ use crate::certificates::Certificates;
 use crate::daemon::{Daemon, first_panic, free_port};
 use crate::http::{Api, JSON, TEXT};
 use crate::info::NodeInfo;
-use crate::launch::{NO_DISK_WARNINGS, add_node_arguments};
+use crate::launch::{NO_DISK_WARNINGS, NO_INSTANCE_ROLE, add_node_arguments};
 use crate::paths;
 use crate::wait::{until, until_some};
 use std::net::TcpStream;
@@ -409,6 +409,7 @@ pub fn run(arguments: &[&str], directory: &Path) -> (Option<i32>, String, String
     let out = Command::new(paths::broker())
         .args(arguments)
         .envs(NO_DISK_WARNINGS)
+        .envs(NO_INSTANCE_ROLE)
         .current_dir(directory)
         .stdin(Stdio::null())
         .output()

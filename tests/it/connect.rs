@@ -3,6 +3,7 @@
 //! The broker is a tessaridb node started by the test. If `CONNECT_PROPERTIES` names a file with `name=value` lines for
 //! librdkafka, the tests of [`order`], [`topics`] and [`trouble`] use that cluster instead, such as Apache Kafka.
 
+mod aws;
 mod batches;
 mod blame;
 mod broker;

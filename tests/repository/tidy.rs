@@ -24,7 +24,7 @@ const BANNED: &[(&str, &str)] = &[
 ];
 
 /// Names in which "home" is a directory.
-const ALLOWED: &[&str] = &["home", "_home", "kafka_home"];
+const ALLOWED: &[&str] = &["home", "_home", "home_dir", "kafka_home"];
 
 /// The limit in rustfmt.toml. rustfmt does not apply it to strings, comments and macros, and leaves a statement with a
 /// longer line unformatted.

@@ -2,7 +2,8 @@
 //!
 //! <https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_sigv-create-signed-request.html>
 
-use super::{Properties, REQUEST_TIMEOUT, Token, TokenError, fetch, invalid, take};
+use super::aws::{CredentialChain, Credentials};
+use super::{Properties, Token, TokenError, invalid, take};
 use crate::config::ConfigError;
 use crate::event::ESCAPED;
 use base64::Engine;
@@ -10,9 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::{SignedDuration, Timestamp};
 use percent_encoding::utf8_percent_encode;
 use ring::{digest, hmac};
-use serde::Deserialize;
 use std::env::var;
-use tessaridb_registry::http_client;
 
 const REGION: &str = "sasl.oauthbearer.aws.region";
 const SERVICE: &str = "kafka-cluster";
@@ -22,28 +21,19 @@ const LIFETIME_SECONDS: i64 = 900;
 /// Signs tokens for the clusters of one region.
 pub(super) struct MskSigner {
     region: String,
-}
-
-/// AWS credentials, in the JSON form that both a container's credentials endpoint and the AWS CLI return.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Credentials {
-    access_key_id: String,
-    secret_access_key: String,
-    #[serde(alias = "Token")]
-    session_token: Option<String>,
-    expiration: Option<Timestamp>,
+    chain: CredentialChain,
 }
 
 impl MskSigner {
     pub fn take_from(properties: &mut Properties) -> Result<Self, ConfigError> {
         let region = take(properties, REGION)?.or_else(|| var("AWS_REGION").ok());
         let region = region.ok_or_else(|| invalid(format!("{REGION} is missing: name the cluster's region")))?;
-        Ok(Self { region })
+        let chain = CredentialChain::default();
+        Ok(Self { region, chain })
     }
 
     pub async fn token(&self) -> Result<Token, TokenError> {
-        Ok(self.sign(credentials().await?, Timestamp::now()))
+        Ok(self.sign(self.chain.credentials(&self.region).await?, Timestamp::now()))
     }
 
     fn sign(&self, credentials: Credentials, now: Timestamp) -> Token {
@@ -84,66 +74,6 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Loads AWS credentials from environment variables, or else from the endpoint of ECS or EKS Pod Identity. The AWS CLI
-/// is the fallback for all other sources.
-async fn credentials() -> Result<Credentials, TokenError> {
-    if let (Ok(access_key_id), Ok(secret_access_key)) = (var("AWS_ACCESS_KEY_ID"), var("AWS_SECRET_ACCESS_KEY")) {
-        return Ok(Credentials {
-            access_key_id,
-            secret_access_key,
-            session_token: var("AWS_SESSION_TOKEN").ok(),
-            expiration: None,
-        });
-    }
-    let relative = var("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI").map(|path| format!("http://169.254.170.2{path}"));
-    let json = match relative.or_else(|_| var("AWS_CONTAINER_CREDENTIALS_FULL_URI")) {
-        Ok(url) => from_container(&url).await?,
-        Err(_) => from_cli().await?,
-    };
-    // Discard the parser's error, because it may quote a secret.
-    serde_json::from_slice(&json).map_err(|_| TokenError::Unavailable("the AWS credentials are malformed".into()))
-}
-
-async fn from_container(url: &str) -> Result<Vec<u8>, TokenError> {
-    const SERVER_NAME: &str = "the container's credentials endpoint";
-    let failed = |e: &dyn std::fmt::Display| TokenError::Refused(format!("{SERVER_NAME}: {e}"));
-    let url = url.parse().map_err(|e| failed(&e))?;
-    let mut request = http_client::build_direct(&url, None, SERVER_NAME, 0)
-        .map_err(|e| failed(&e))?
-        .get(url);
-    let authorization = match var("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
-        Ok(file) => Some(tokio::fs::read_to_string(file).await.map_err(|e| failed(&e))?),
-        Err(_) => var("AWS_CONTAINER_AUTHORIZATION_TOKEN").ok(),
-    };
-    if let Some(authorization) = authorization {
-        request = request.header(reqwest::header::AUTHORIZATION, authorization.trim());
-    }
-    fetch(request, SERVER_NAME).await
-}
-
-async fn from_cli() -> Result<Vec<u8>, TokenError> {
-    let mut command = tokio::process::Command::new("aws");
-    command.args(["configure", "export-credentials", "--format", "process"]);
-    // The CLI would ask the proxy for an instance's credentials.
-    let exempt = var("no_proxy").or_else(|_| var("NO_PROXY")).unwrap_or_default();
-    if exempt != "*" {
-        command.env("no_proxy", format!("{exempt},169.254.169.254,fd00:ec2::254"));
-    }
-    match tokio::time::timeout(REQUEST_TIMEOUT, command.kill_on_drop(true).output()).await {
-        Ok(Ok(output)) if output.status.success() => Ok(output.stdout),
-        Ok(Ok(output)) => Err(TokenError::Refused(format!(
-            "aws: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        ))),
-        Ok(Err(e)) => Err(TokenError::Refused(format!(
-            "no AWS credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or install the AWS CLI ({e})"
-        ))),
-        Err(_) => Err(TokenError::Unavailable(format!(
-            "aws: no response within {REQUEST_TIMEOUT:?}"
-        ))),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -153,6 +83,7 @@ mod tests {
     fn tokens_are_signed_as_by_amazons_signer() {
         let signer = MskSigner {
             region: "eu-west-1".into(),
+            chain: CredentialChain::default(),
         };
         for (session, signature) in [
             ("", "baff54edd58e7df6bfe52f08009924aa6de1ed3643e6118cdd153991de1b2014"),

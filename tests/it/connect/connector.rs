@@ -56,6 +56,7 @@ impl Connector {
         let child = Command::new(paths::broker())
             .args(["connect", "run", "connector.toml"])
             .current_dir(self.dir.path())
+            .envs(harness::launch::NO_INSTANCE_ROLE)
             .env("CONNECT_PASSWORD", &self.password)
             .env_remove("TESSARIDB_LOG")
             .stdin(Stdio::null())
@@ -83,6 +84,7 @@ impl Connector {
             .args(["connect", "redrive", "connector.toml"])
             .args(arguments)
             .current_dir(self.dir.path())
+            .envs(harness::launch::NO_INSTANCE_ROLE)
             .env("CONNECT_PASSWORD", &self.password)
             .output()
             .expect("the command starts");

@@ -61,6 +61,7 @@ impl ConnectorFile {
             .args(["connect", command, "connector.toml"])
             .args(arguments)
             .current_dir(self.dir.path())
+            .envs(harness::launch::NO_INSTANCE_ROLE)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(log)

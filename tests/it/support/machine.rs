@@ -67,6 +67,7 @@ impl Machine {
             ))
             .current_dir(self.directory.path())
             .envs(harness::launch::NO_DISK_WARNINGS)
+            .envs(harness::launch::NO_INSTANCE_ROLE)
             .env("PATH", path + &std::env::var("PATH").expect("PATH"));
         if let Some(database) = &self.database {
             command

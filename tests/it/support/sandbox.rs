@@ -31,6 +31,7 @@ impl Sandbox {
         let mut command = command(directory.path(), &script);
         command
             .envs(harness::launch::NO_DISK_WARNINGS)
+            .envs(harness::launch::NO_INSTANCE_ROLE)
             .env("PACKAGE", debian_package())
             .env("PATH", std::env::join_paths(paths).expect("no colons"));
         Self {
