@@ -1,86 +1,135 @@
-// The peer and the run of tests/bench/connect/run: `sink PORT` is a run that accepts each record after 10 ms;
-// `consume BROKERS TOPIC URL` delivers a topic to it by Confluent's parallel-consumer, in order by key, 64 at a time.
-
-import com.sun.net.httpserver.HttpServer;
+import com.fasterxml.jackson.databind.ObjectMapper;
 import io.confluent.parallelconsumer.ParallelConsumerOptions;
 import io.confluent.parallelconsumer.ParallelConsumerOptions.ProcessingOrder;
 import io.confluent.parallelconsumer.ParallelStreamProcessor;
-import java.net.InetSocketAddress;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.net.HttpURLConnection;
 import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse.BodyHandlers;
+import java.net.URL;
+import java.nio.charset.StandardCharsets;
+import java.time.Instant;
 import java.util.List;
-import java.util.Properties;
-import java.util.concurrent.Executors;
-import java.util.concurrent.atomic.AtomicLong;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Collectors;
+import org.apache.avro.Schema;
+import org.apache.avro.generic.GenericDatumReader;
+import org.apache.avro.io.DecoderFactory;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.StringDeserializer;
 
+/**
+ * Does the connector's work with Confluent's parallel-consumer: BROKERS TOPIC BATCH SCHEMA HANDLER..
+ *
+ * SCHEMA is that of Avro values, or empty for JSON. HANDLER is a URL, or a command with its arguments. Unlike the
+ * connector, it neither validates JSON nor computes checksums for the ids.
+ */
 class Peer {
-    static final int AT_ONCE = 64;
+    static final int CONCURRENCY = 64;
+    /** The bytes of Confluent's wire format before a value. */
+    static final int FRAME = 5;
 
-    public static void main(String[] args) throws Exception {
-        if (args[0].equals("sink")) {
-            sink(Integer.parseInt(args[1]));
-        } else {
-            consume(args[1], args[2], URI.create(args[3]));
+    interface Handler {
+        /** Returns the status. The id is that of the first event. */
+        int deliver(String id, byte[] body) throws IOException;
+    }
+
+    /** HttpURLConnection takes less CPU time than HttpClient, when each delivery has a thread anyway. */
+    static Handler endpoint(URL url) {
+        System.setProperty("http.maxConnections", String.valueOf(CONCURRENCY));
+        return (_, body) -> {
+            var request = (HttpURLConnection) url.openConnection();
+            request.setDoOutput(true);
+            request.setRequestProperty("Content-Type", "application/json");
+            request.getOutputStream().write(body);
+            request.getInputStream().close();
+            return request.getResponseCode();
+        };
+    }
+
+    static Handler command(List<String> words) throws IOException {
+        Process process = new ProcessBuilder(words).redirectError(ProcessBuilder.Redirect.INHERIT).start();
+        var waiting = new ConcurrentHashMap<String, CompletableFuture<Integer>>();
+        Thread.ofPlatform().start(() -> {
+            try {
+                var responses = new ObjectMapper().readerFor(Map.class).<Map<String, Object>>readValues(
+                        process.getInputStream());
+                responses.forEachRemaining(one -> waiting.remove(one.get("id")).complete((Integer) one.get("status")));
+            } catch (IOException error) {
+                throw new UncheckedIOException(error);
+            }
+        });
+        var input = process.getOutputStream();
+        return (id, body) -> {
+            var status = new CompletableFuture<Integer>();
+            waiting.put(id, status);
+            synchronized (input) {
+                input.write(body);
+                input.write('\n');
+                input.flush();
+            }
+            return status.join();
+        };
+    }
+
+    static String id(ConsumerRecord<?, ?> record) {
+        return record.topic() + "-" + record.partition() + "-" + record.offset();
+    }
+
+    static String json(byte[] value, GenericDatumReader<Object> avro) {
+        if (avro == null) return new String(value, StandardCharsets.UTF_8);
+        try {
+            var decoder = DecoderFactory.get().binaryDecoder(value, FRAME, value.length - FRAME, null);
+            return avro.read(null, decoder).toString();
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
         }
     }
 
-    /** GET answers how many records were accepted. Under /refusing, records with the key k7 are refused. */
-    static void sink(int port) throws Exception {
-        AtomicLong accepted = new AtomicLong();
-        HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", port), 1024);
-        server.setExecutor(Executors.newFixedThreadPool(2 * AT_ONCE));
-        server.createContext("/", exchange -> {
-            String body = new String(exchange.getRequestBody().readAllBytes());
-            boolean refused = exchange.getRequestURI().getPath().equals("/refusing") && body.contains("\"key\":\"k7\"");
-            if (exchange.getRequestMethod().equals("GET")) {
-                byte[] count = accepted.toString().getBytes();
-                exchange.sendResponseHeaders(200, count.length);
-                exchange.getResponseBody().write(count);
-            } else {
-                try {
-                    Thread.sleep(10);
-                } catch (InterruptedException e) {
-                    return;
-                }
-                if (!refused) {
-                    accepted.incrementAndGet();
-                }
-                exchange.sendResponseHeaders(refused ? 422 : 202, -1);
-            }
-            exchange.close();
-        });
-        server.start();
+    static String event(ConsumerRecord<String, byte[]> record, GenericDatumReader<Object> avro) {
+        return "{\"specversion\":\"1.0\",\"type\":\"io.tessaridb.kafka.record.v1\",\"source\":\"/kafka/" + record.topic()
+                + "\",\"id\":\"" + id(record) + "\",\"time\":\"" + Instant.ofEpochMilli(record.timestamp())
+                + "\",\"subject\":\"" + record.key() + "\",\"partitionkey\":\"" + record.key()
+                + "\",\"kafkagroup\":\"bench\",\"kafkatopic\":\"" + record.topic()
+                + "\",\"kafkapartition\":" + record.partition() + ",\"kafkaoffset\":\"" + record.offset()
+                + "\",\"datacontenttype\":\"application/json\",\"data\":{\"key\":\"" + record.key()
+                + "\",\"value\":" + json(record.value(), avro) + ",\"headers\":[]}}";
     }
 
-    static void consume(String brokers, String topic, URI run) {
-        Properties properties = new Properties();
-        properties.put("bootstrap.servers", brokers);
-        properties.put("group.id", "peer");
-        properties.put("auto.offset.reset", "earliest");
-        properties.put("enable.auto.commit", "false");
-        properties.put("isolation.level", "read_committed");
-        properties.put("key.deserializer", "org.apache.kafka.common.serialization.StringDeserializer");
-        properties.put("value.deserializer", "org.apache.kafka.common.serialization.StringDeserializer");
-        HttpClient client = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
-        ParallelStreamProcessor<String, String> processor = ParallelStreamProcessor.createEosStreamProcessor(
-                ParallelConsumerOptions.<String, String>builder()
+    public static void main(String[] args) throws Exception {
+        int batch = Integer.parseInt(args[2]);
+        var avro = args[3].isEmpty() ? null : new GenericDatumReader<>(new Schema.Parser().parse(args[3]));
+        Handler handler = args[4].startsWith("http://")
+                ? endpoint(URI.create(args[4]).toURL())
+                : command(List.of(args).subList(4, args.length));
+        Map<String, Object> properties = Map.of(
+                "bootstrap.servers", args[0],
+                "group.id", "bench",
+                "auto.offset.reset", "earliest",
+                "enable.auto.commit", "false",
+                "isolation.level", "read_committed");
+        var processor = ParallelStreamProcessor.createEosStreamProcessor(
+                ParallelConsumerOptions.<String, byte[]>builder()
                         .ordering(ProcessingOrder.KEY)
-                        .maxConcurrency(AT_ONCE)
-                        .consumer(new KafkaConsumer<>(properties))
+                        .maxConcurrency(CONCURRENCY)
+                        .batchSize(batch)
+                        .consumer(new KafkaConsumer<>(properties, new StringDeserializer(), new ByteArrayDeserializer()))
                         .build());
-        processor.subscribe(List.of(topic));
+        processor.subscribe(List.of(args[1]));
         processor.poll(context -> {
-            HttpRequest.BodyPublisher body = HttpRequest.BodyPublishers.ofString(context.value());
+            var records = context.getConsumerRecordsFlattened();
+            String body = batch == 1
+                    ? event(records.getFirst(), avro)
+                    : records.stream().map(record -> event(record, avro)).collect(Collectors.joining(",", "[", "]"));
             try {
-                int status = client.send(HttpRequest.newBuilder(run).POST(body).build(), BodyHandlers.discarding()).statusCode();
-                if (status != 202) {
-                    throw new IllegalStateException("status " + status);
-                }
-            } catch (java.io.IOException | InterruptedException e) {
-                throw new IllegalStateException(e);
+                int status = handler.deliver(id(records.getFirst()), body.getBytes(StandardCharsets.UTF_8));
+                if (status != 202) throw new IllegalStateException("status " + status);
+            } catch (IOException error) {
+                throw new UncheckedIOException(error);
             }
         });
     }

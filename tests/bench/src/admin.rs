@@ -1,11 +1,11 @@
-//! Metadata and deletion of topics, outside of any measurement.
+//! Metadata, creation and deletion of topics, outside of any measurement.
 
 use crate::peer::TIMEOUT;
 use anyhow::Context;
 use anyhow::{Result, anyhow};
 use futures::executor::block_on;
 use harness::wait::poll;
-use rdkafka::admin::{AdminClient, AdminOptions};
+use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use std::time::Duration;
@@ -28,6 +28,30 @@ pub fn leader_once_in_sync(bootstrap: &str, topic: &str) -> Result<String> {
     poll(TIMEOUT, || {
         leader().with_context(|| format!("the replicas of {topic} are not in sync"))
     })
+}
+
+/// Creates a topic with the brokers' default replication, and waits until its first partition is in sync.
+pub fn create_topic(bootstrap: &str, topic: &str, partitions: i32) -> Result<()> {
+    let admin = connect(bootstrap)?;
+    let new = [NewTopic::new(topic, partitions, TopicReplication::Fixed(-1))];
+    let options = AdminOptions::new().request_timeout(Some(TIMEOUT));
+    // Brokers that have just started may not know each other yet.
+    poll(TIMEOUT, || match block_on(admin.create_topics(&new, &options))?.pop() {
+        Some(Err((_, code))) => Err(anyhow!("CreateTopics {topic}: {code}")),
+        _ => Ok(()),
+    })?;
+    leader_once_in_sync(bootstrap, topic).map(drop)
+}
+
+/// Replaces a topic's settings.
+pub fn set_topic_configs(bootstrap: &str, topic: &str, settings: &[(&str, &str)]) -> Result<()> {
+    let mut change = AlterConfig::new(ResourceSpecifier::Topic(topic));
+    change.entries.extend(settings.iter().copied());
+    let options = AdminOptions::new().request_timeout(Some(REQUEST_TIMEOUT));
+    for result in block_on(connect(bootstrap)?.alter_configs([&change], &options))? {
+        result.map_err(|(_, code)| anyhow!("AlterConfigs {topic}: {code}"))?;
+    }
+    Ok(())
 }
 
 /// Deletes all records of a topic.

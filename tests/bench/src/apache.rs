@@ -6,23 +6,31 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The setting with which Kafka syncs each batch before it responds.
+pub const SYNC: &str = "log.flush.interval.messages=1\n";
+
 /// Fetches Apache Kafka's jars by Maven where they are not there yet.
 pub fn kafka_home(repository: &Path) -> Result<PathBuf> {
     let home = std::env::var_os("KAFKA_HOME").map_or_else(|| repository.join("target/kafka"), PathBuf::from);
-    if !home.join("libs").is_dir() {
-        let pom = repository.join("tests/differential/pom.xml");
+    fetch_jars(&repository.join("tests/differential/pom.xml"), &home.join("libs"))?;
+    Ok(home)
+}
+
+/// Fetches the dependencies of a POM into `dir`, unless that exists.
+pub fn fetch_jars(pom: &Path, dir: &Path) -> Result<()> {
+    if !dir.is_dir() {
         let status = Command::new("mvn")
             .args(["-q", "-B", "-f"])
             .arg(pom)
             .arg("dependency:copy-dependencies")
-            .arg(format!("-DoutputDirectory={}", home.join("libs").display()))
+            .arg(format!("-DoutputDirectory={}", dir.display()))
             // A load prints only its result.
             .stdout(std::io::stderr())
             .status()
             .context("mvn")?;
-        ensure!(status.success(), "mvn could not fetch Apache Kafka");
+        ensure!(status.success(), "mvn could not fetch the jars of {}", pom.display());
     }
-    Ok(home)
+    Ok(())
 }
 
 /// Starts `nodes` KRaft nodes, the first on `port`, with Kafka's default configuration plus the lines in `settings`.

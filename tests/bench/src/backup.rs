@@ -9,7 +9,7 @@ use harness::seaweedfs::SeaweedFs;
 use harness::slow_bucket::SlowBucket;
 use serde_json::{Map, Value, json};
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -113,26 +113,11 @@ impl Backup {
         })
     }
 
-    /// Returns the seconds from the statement to the end of the restore.
-    fn restore_store(&self) -> Result<f64> {
-        let start = Instant::now();
-        let mut response = self.script("RESTORE STORE")?;
-        while response.contains("'running'") {
-            sleep(SAMPLE);
-            response = self.script("INFO FOR BACKUP")?;
-        }
-        ensure!(
-            response.contains("'done'") && !response.contains("skipped"),
-            "{response}"
-        );
-        Ok(start.elapsed().as_secs_f64())
-    }
-
     /// Returns the rate in MB/s.
     fn restore(&self, step: &str, node: &Brokers) -> Result<f64> {
         let meter = Meter::start(&node.pids());
         let bytes = (self.records * RECORD_BYTES) as f64;
-        let mb_s = bytes / 1e6 / self.restore_store()?;
+        let mb_s = bytes / 1e6 / restore_store(&self.tessaridb, HTTP)?;
         let mut result = Map::new();
         result.insert("mb_s".into(), json!(round(mb_s, 1)));
         meter.report(bytes, &mut result);
@@ -176,7 +161,7 @@ impl Backup {
         bucket.set_latency(latency);
         let _node = self.start(bucket.variables())?;
         let before = bucket.requests("GET", "data/");
-        let seconds = self.restore_store()?;
+        let seconds = restore_store(&self.tessaridb, HTTP)?;
         let result = json!({
             "seconds": round(seconds, 2),
             "objects": bucket.path().join("data").read_dir()?.count(),
@@ -204,6 +189,21 @@ impl Backup {
         println!("a round with {partitions} quiet partitions: {result}");
         Ok(())
     }
+}
+
+/// Restores the store of the node whose HTTP port is given. Returns the seconds from the statement to the end.
+pub fn restore_store(program: &Path, http: u16) -> Result<f64> {
+    let start = Instant::now();
+    let mut response = script(program, http, "RESTORE STORE")?;
+    while response.contains("'running'") {
+        sleep(SAMPLE);
+        response = script(program, http, "INFO FOR BACKUP")?;
+    }
+    ensure!(
+        response.contains("'done'") && !response.contains("skipped"),
+        "{response}"
+    );
+    Ok(start.elapsed().as_secs_f64())
 }
 
 fn load(node: &Brokers, options: &str) -> Result<Value> {

@@ -9,10 +9,9 @@ pub mod machine;
 pub mod report;
 mod rounds;
 pub mod subject;
-mod warm_up;
 pub mod workloads;
 
-use crate::apache::{kafka_home, start_kafka};
+use crate::apache::{SYNC, kafka_home, start_kafka};
 use crate::disk::DiskProbe;
 use crate::peer::{Brokers, node_dir, start_tessaridb};
 use crate::volume::{FileSystem, Limits, Mount};
@@ -48,8 +47,9 @@ pub struct Compare {
     /// Measured rounds of each subject; the median counts. Failover has at most three.
     #[arg(long, default_value_t = 5)]
     pub rounds: usize,
-    /// A subject's warm-up for a workload ends after this time, even if it still improves.
-    #[arg(long, default_value_t = 40)]
+    /// A subject's warm-up for a workload ends after this time, even if it still improves. The tables then mark its
+    /// figures.
+    #[arg(long, default_value_t = crate::warm_up::LIMIT_SECONDS)]
     pub warm_up_seconds: u64,
     /// Scales the number of records in a round.
     #[arg(long, default_value_t = 1.0)]
@@ -244,11 +244,7 @@ impl Compare {
     }
 
     fn start_kafka(&self, kind: Kind, dir: &Path, port: u16, settings: &str) -> Result<Brokers> {
-        let sync = if kind == Kind::KafkaSync {
-            "log.flush.interval.messages=1\n"
-        } else {
-            ""
-        };
+        let sync = if kind == Kind::KafkaSync { SYNC } else { "" };
         start_kafka(
             &kafka_home(&std::env::current_dir()?)?,
             dir,

@@ -16,8 +16,8 @@ pub fn run(load: &Load) -> anyhow::Result<Value> {
     let mut bytes = 0u64;
     let mut first = 0.0;
     while got < load.records && start.elapsed() < limit {
-        // A batch that cannot fill up would wait for its timeout.
-        let most = (load.records - got).min(10_000) as usize;
+        // A batch that cannot fill up would wait for its timeout. The first one is not timed.
+        let most = (load.records - got).min(if got == 0 { 1 } else { 10_000 }) as usize;
         let n = client.receive(100, most, |value| bytes += value.len() as u64);
         if got == 0 && n > 0 {
             // Rates count from the first record: librdkafka itself waits about half a second before its first fetch.

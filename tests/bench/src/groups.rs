@@ -1,7 +1,7 @@
 //! Consumer groups of KIP-848: how fast a large one settles and what it costs then, beside Apache Kafka; and how soon
 //! many groups are served again after their coordinator is killed.
 
-mod connection;
+pub mod connection;
 
 use crate::apache::{kafka_home, start_kafka};
 use crate::meter::usage_of;
@@ -26,7 +26,7 @@ const REST: Duration = Duration::from_secs(20);
 /// The many groups share so many connections.
 const CONNECTIONS: usize = 50;
 /// COORDINATOR_LOAD_IN_PROGRESS to NOT_COORDINATOR.
-const RETRIABLE: std::ops::RangeInclusive<i16> = 14..=16;
+pub const RETRIABLE: std::ops::RangeInclusive<i16> = 14..=16;
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Options of `bench groups`.

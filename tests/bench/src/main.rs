@@ -8,6 +8,7 @@
 //! * `bench hop ..`: the cost of a request to a member that does not lead.
 //! * `bench volume ..`: brokers on a model of a cloud volume, and their requests to the device.
 //! * `bench counts ..`: instructions, bytes and syncs for each request, which a noisy host does not change.
+//! * `bench interfaces ..`: each feature through each interface, beside its peer.
 //! * `bench compare ..`: tessaridb and Apache Kafka side by side in one run; ratios are what counts, absolute times are
 //!   noise.
 
@@ -24,6 +25,7 @@ mod failover;
 mod groups;
 mod growth;
 mod hop;
+mod interfaces;
 mod java;
 mod latency;
 mod meter;
@@ -35,6 +37,7 @@ mod queue;
 mod session;
 mod startup;
 mod volume;
+mod warm_up;
 mod workload;
 
 use clap::{Parser, Subcommand};
@@ -52,6 +55,11 @@ enum Command {
     Load(workload::Load),
     /// tessaridb and Apache Kafka side by side.
     Compare(compare::Compare),
+    /// Each feature through each interface, beside its peer: Redis, Kafka, parallel-consumer, kcat or a plain copy.
+    Interfaces(interfaces::Interfaces),
+    /// The handler to which `interfaces` lets the connector deliver.
+    #[command(hide = true)]
+    Handler(interfaces::Handler),
     /// Instructions, bytes and syncs for each request, of one build or several. Needs valgrind.
     Counts(counts::Counts),
     /// Consumer groups of KIP-848: a large one beside Apache Kafka, and many in a failover.
@@ -74,6 +82,8 @@ fn main() -> anyhow::Result<()> {
     match Cli::parse().command {
         Command::Load(load) => println!("{}", load.run()?),
         Command::Compare(compare) => compare.run()?,
+        Command::Interfaces(interfaces) => interfaces.run()?,
+        Command::Handler(handler) => handler.run()?,
         Command::Counts(counts) => counts.run()?,
         Command::Groups(groups) => groups.run()?,
         Command::Growth(growth) => growth.run()?,

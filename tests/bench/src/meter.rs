@@ -28,6 +28,15 @@ pub fn cpu_seconds(pid: u32) -> Option<f64> {
     read.then_some(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
 }
 
+/// The sum of a user time and the system time after it, in the text of a `stat` file of /proc. `field` is the number of
+/// the first in proc_pid_stat(5).
+pub fn stat_seconds(stat: &str, field: usize) -> Option<f64> {
+    const TICKS_PER_SECOND: f64 = 100.0;
+    // The second field is a name in parentheses, which may have spaces.
+    let ticks = stat.rsplit_once(") ")?.1.split(' ').skip(field - 3).take(2);
+    Some(ticks.map(|ticks| ticks.parse::<f64>().ok()).sum::<Option<f64>>()? / TICKS_PER_SECOND)
+}
+
 /// Reads /proc; `None` once the process is gone.
 pub fn usage(pid: u32) -> Option<Usage> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;

@@ -48,11 +48,16 @@ impl Setup {
 }
 
 /// Waits until the condition holds. Returns the seconds that this took.
-pub fn until(what: &str, holds: impl Fn() -> Result<bool>) -> Result<f64> {
+pub fn until(what: &str, holds: impl FnMut() -> Result<bool>) -> Result<f64> {
+    until_with_pause(Duration::from_millis(20), what, holds)
+}
+
+/// Like [`until`], with this pause between two checks.
+pub fn until_with_pause(pause: Duration, what: &str, mut holds: impl FnMut() -> Result<bool>) -> Result<f64> {
     let start = Instant::now();
     while !holds()? {
         ensure!(start.elapsed() < TIMEOUT, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep(pause);
     }
     Ok(start.elapsed().as_secs_f64())
 }

@@ -29,6 +29,7 @@ pub fn run(load: &Load) -> Result<Value> {
         .find_map(|line| line.strip_prefix("result ")?.split_once(' '));
     let (rate, pause_ms) = result.with_context(|| format!("{printed}{}", String::from_utf8_lossy(&output.stderr)))?;
     let mut out = Map::new();
+    out.insert("records".into(), json!(load.records));
     out.insert("failed".into(), json!(0));
     out.insert("records_s".into(), json!(rate.parse::<u64>()?));
     out.insert("pause_ms".into(), json!(pause_ms.parse::<u64>()?));

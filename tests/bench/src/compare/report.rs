@@ -3,6 +3,7 @@
 use super::subject::Kind;
 use super::workloads::{Figure, Workload};
 use crate::meter::median;
+use crate::warm_up::NOT_WARM;
 use serde_json::Value;
 
 /// The key under which a round records how many cores the other subjects used meanwhile.
@@ -65,6 +66,7 @@ pub fn print_medians(kinds: &[Kind], outcomes: &[Outcome]) {
             row.extend(kinds.iter().map(|kind| match (series(kind), value(kind)) {
                 (None, _) => "not run".to_owned(),
                 (_, None) => "failed".to_owned(),
+                (Some(series), Some(value)) if series.hit_bound => number(value, figure.digits) + NOT_WARM,
                 (_, Some(value)) => number(value, figure.digits),
             }));
             let ratio = |kind: &Kind| Some(number(value(first)? / value(kind)?, 2));

@@ -5,19 +5,21 @@ use super::access::Access;
 use super::machine::{await_deletions, disk_gb, evict, settle, total_cpu, touch};
 use super::report::{OTHERS, Series};
 use super::subject::{Kind, Subject};
-use super::warm_up::is_warm;
-use super::workloads::{DISK_SHARE, P99, Workload};
+use super::workloads::{CPU, DISK_SHARE, P99, Workload};
 use crate::disk::synced_mb_s;
 use crate::meter::round;
 use crate::volume::FileSystem;
+use crate::warm_up::{State, WarmUp};
 use crate::workload::Mode;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// No round starts while the subjects' directories use more than this. That leaves 2 of the 30 GB for the round itself.
 const DISK_LIMIT_GB: f64 = 28.0;
-/// A warm-up ends when it has written this much, so that the measured rounds still fit on the disk.
+/// A warm-up deletes its topics whenever they take this much, so that the measured rounds still fit on the disk.
+const WARM_UP_DELETION_GB: f64 = 2.0;
+/// It ends at this size, which it reaches if the bench's own client can't reach the brokers to delete them.
 const WARM_UP_LIMIT_GB: f64 = 6.0;
 /// tessaridb has no JIT compiler. These rounds create the topic, and fill buffers and the first log files.
 const TESSARIDB_WARM_UP_ROUNDS: usize = 2;
@@ -116,23 +118,30 @@ impl Rounds<'_> {
         if self.workload.mode.kills() {
             return Ok(());
         }
-        let start = Instant::now();
+        if !series.kind.is_kafka() {
+            for _ in 0..TESSARIDB_WARM_UP_ROUNDS {
+                series.warm_up.push(self.round(index, "warm-up")?);
+            }
+            return Ok(());
+        }
+        let figure = self.workload.figures[0];
+        let limit = Duration::from_secs(self.options.warm_up_seconds);
+        let mut warm_up = WarmUp::new(&subject.brokers.pids(), limit);
         let gb_before = disk_gb(&subject.dir);
         loop {
-            series.warm_up.push(self.round(index, "warm-up")?);
-            let warm = if series.kind.is_kafka() {
-                is_warm(&self.workload.figures[0], &series.warm_up)
-            } else {
-                series.warm_up.len() == TESSARIDB_WARM_UP_ROUNDS
-            };
-            if warm {
+            let result = self.round(index, "warm-up")?;
+            let [value, cpu] = [figure.key, CPU.key].map(|key| result[key].as_f64().unwrap_or(0.0));
+            series.warm_up.push(result);
+            let state = warm_up.add(if figure.higher_is_better() { value } else { 1.0 / value }, cpu);
+            let subject = &self.subjects[index];
+            let written_gb = disk_gb(&subject.dir) - gb_before;
+            if state != State::Improving || written_gb >= WARM_UP_LIMIT_GB {
+                series.hit_bound = state != State::Warm;
                 return Ok(());
             }
-            if start.elapsed().as_secs() >= self.options.warm_up_seconds
-                || disk_gb(&self.subjects[index].dir) - gb_before >= WARM_UP_LIMIT_GB
-            {
-                series.hit_bound = true;
-                return Ok(());
+            if written_gb >= WARM_UP_DELETION_GB && self.workload.access == Access::Direct {
+                subject.delete(self.workload)?;
+                await_deletions(&subject.dir);
             }
         }
     }
