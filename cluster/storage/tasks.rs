@@ -9,7 +9,7 @@
 //! simulation, sets no handler. A panic then unwinds as usual, and a panic hook can get the task's name from
 //! [`current`].
 
-use futures::FutureExt;
+use futures::future::{BoxFuture, FutureExt};
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::OnceLock;
@@ -34,7 +34,7 @@ pub fn spawn<F>(name: &'static str, task: F) -> JoinHandle<F::Output>
 where
     F: Future<Output: Send + 'static> + Send + 'static,
 {
-    tokio::spawn(supervise(name, task))
+    tokio::spawn(supervise(name, Box::pin(task)))
 }
 
 /// Starts a background task in `set`. Dropping the set aborts the task.
@@ -42,7 +42,7 @@ pub fn spawn_in<F>(set: &mut JoinSet<F::Output>, name: &'static str, task: F)
 where
     F: Future<Output: Send + 'static> + Send + 'static,
 {
-    set.spawn(supervise(name, task));
+    set.spawn(supervise(name, Box::pin(task)));
 }
 
 /// The name of the background task that calls this.
@@ -50,10 +50,8 @@ pub fn current() -> Option<&'static str> {
     NAME.try_with(|name| *name).ok()
 }
 
-fn supervise<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::Output> {
-    // Box the task's future, which may be large. The futures that wrap it below then hold only a pointer, instead of a
-    // copy.
-    let task = Box::pin(task);
+/// The task's type is erased, because tokio's code for a task is compiled twice for each type of future.
+fn supervise<T>(name: &'static str, task: BoxFuture<'static, T>) -> impl Future<Output = T> {
     let caught = AssertUnwindSafe(async move {
         panic_if_planted("task", name);
         task.await

@@ -18,10 +18,14 @@ pub use simulated::simulate;
 
 use crate::tasks;
 use parking_lot::{Condvar, MutexGuard};
+use std::any::Any;
 use std::io;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 
 #[derive(Debug)]
 pub struct Thread(Kind);
@@ -62,11 +66,27 @@ impl Thread {
 
 /// Runs a blocking job on the blocking pool of the current runtime. Dropping the handle does not stop the job.
 /// If a [background task](tasks) starts the job, a panic of the job stops the node.
-pub fn blocking<T, F>(job: F) -> JoinHandle<T>
-where
-    F: FnOnce() -> T + Send + 'static,
-    T: Send + 'static,
-{
+pub fn blocking<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> JobHandle<T> {
+    JobHandle(start(Box::new(|| Box::new(job()))), PhantomData)
+}
+
+/// The types of jobs and of their results are erased, because tokio's code for a task is compiled for each type.
+type AnyJob = Box<dyn FnOnce() -> AnyResult + Send>;
+type AnyResult = Box<dyn Any + Send>;
+
+/// Resolves to the result of a [`blocking`] job.
+pub struct JobHandle<T>(JoinHandle<AnyResult>, PhantomData<fn() -> T>);
+
+impl<T: 'static> Future for JobHandle<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let result = Pin::new(&mut self.0).poll(context);
+        result.map_ok(|result| *result.downcast().expect("the job returns this type"))
+    }
+}
+
+fn start(job: AnyJob) -> JoinHandle<AnyResult> {
     #[cfg(feature = "testing")]
     if simulated::is_on() {
         return simulated::blocking(job);
@@ -79,7 +99,7 @@ where
 }
 
 /// Waits for the result of a [`blocking`] job, and passes its panic on. Never returns if the runtime is stopping.
-pub async fn finished<T>(job: JoinHandle<T>) -> T {
+pub async fn finished<T: 'static>(job: JobHandle<T>) -> T {
     match job.await {
         Ok(done) => done,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

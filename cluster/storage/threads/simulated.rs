@@ -5,6 +5,7 @@
 //! modules therefore hold no lock while they wait through this module.
 #![allow(unsafe_code)]
 
+use super::{AnyJob, AnyResult};
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use parking_lot::MutexGuard;
@@ -95,11 +96,7 @@ impl Future for Job {
     }
 }
 
-pub(super) fn blocking<T, F>(job: F) -> JoinHandle<T>
-where
-    F: FnOnce() -> T + Send + 'static,
-    T: Send + 'static,
-{
+pub(super) fn blocking(job: AnyJob) -> JoinHandle<AnyResult> {
     let (send, done) = tokio::sync::oneshot::channel();
     let run = Job::new(move || {
         // Sending fails if the caller no longer waits for the result, which is harmless.
