@@ -70,7 +70,8 @@ impl RecordDecoder {
             refusal: Duration::from_secs(30),
         };
         Ok(Self {
-            registry: Registry::with_timing(config, timing)?,
+            // The console also shows records that violate their schema.
+            registry: Registry::without_validation(config, timing)?,
             names,
             permit: Arc::new(Semaphore::new(1)),
         })

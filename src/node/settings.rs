@@ -112,8 +112,7 @@ pub fn console(config: &Config) -> anyhow::Result<ConsoleSettings> {
         url,
         auth: flags.registry_auth_file.clone().map(|file| Secret::File { file }),
         ca: flags.registry_ca.clone(),
-        // Skip schema validation, so that the console also shows records that violate their schema.
-        validate: Some(false),
+        validate: None,
     });
     let decoder = registry.map(|registry| RecordDecoder::new(&registry, names(config)));
     Ok(ConsoleSettings {

@@ -9,9 +9,9 @@ mod outline;
 #[cfg(feature = "validation")]
 mod validation;
 
-use crate::SchemaId;
 use crate::connect_json::{Conversion, convert};
 use crate::json::{self, JsonText};
+use crate::{SchemaId, SchemaSource};
 use serde_json::Value;
 
 #[derive(Debug)]
@@ -25,19 +25,21 @@ pub(crate) struct JsonSchema {
 }
 
 impl JsonSchema {
-    /// Compiles the schema in `text`. `references` has the names and texts of the documents that its `$ref`s name.
-    pub(crate) fn parse<'a>(
-        id: SchemaId,
-        text: &str,
-        references: impl Iterator<Item = (&'a str, &'a str)>,
-    ) -> Result<Self, String> {
+    /// Reads the schema in `text`. It accepts any JSON until [`Self::add_validation`] is called.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let schema = parse_document("the schema", text)?;
         Ok(Self {
             #[cfg(feature = "validation")]
-            validation: validation::Validation::compile(id, text, references)?,
+            validation: validation::Validation::default(),
             conversion: Conversion::of_json_schema(&schema),
             title: schema.get("title").and_then(Value::as_str).map(str::to_owned),
         })
+    }
+
+    pub(crate) fn add_validation(&mut self, id: SchemaId, source: &SchemaSource) -> Result<(), String> {
+        #[cfg(feature = "validation")]
+        self.validation.compile(id, source)?;
+        Ok(())
     }
 
     pub(crate) fn decode(&self, bytes: &[u8], validate: bool) -> Result<JsonText, String> {

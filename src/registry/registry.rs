@@ -5,6 +5,7 @@ use crate::frame::{Frame, Part, SchemaId};
 use crate::rules::Direction;
 use crate::schema::{Decoded, Schema, SchemaSource};
 use crate::{ConfigError, references};
+use futures::future::BoxFuture;
 use moka::Expiry;
 use moka::future::Cache;
 use moka::policy::EvictionPolicy;
@@ -78,6 +79,7 @@ pub struct Registry {
     timing: RegistryTiming,
     /// Whether decoding validates records against their JSON Schema.
     validate: bool,
+    compiler: Compiler,
     schemas: Cache<SchemaName, CachedSchema>,
     /// The latest schema of each subject, for encoding. An error says why its rules forbid that.
     latest: Cache<String, Result<Arc<Schema>, String>>,
@@ -86,6 +88,8 @@ pub struct Registry {
     /// The subjects that have each schema. Only [`Registry::check_topic`] fills it.
     subjects: Cache<SchemaName, Arc<Vec<String>>>,
 }
+
+type Compiler = fn(SchemaId, &str, &SchemaSource) -> Result<Schema, String>;
 
 /// A compiled schema, or the reason why it is unknown or unusable.
 #[derive(Debug, Clone)]
@@ -113,6 +117,16 @@ impl Registry {
 
     /// Like [`Registry::new`], but with custom timeouts and retries.
     pub fn with_timing(config: &RegistryConfig, timing: RegistryTiming) -> Result<Self, ConfigError> {
+        Self::with_compiler(config, timing, Schema::compile)
+    }
+
+    /// Like [`Registry::with_timing`], but never checks a record against a JSON Schema. A program that uses only this
+    /// constructor does not contain the validator, which is large.
+    pub fn without_validation(config: &RegistryConfig, timing: RegistryTiming) -> Result<Self, ConfigError> {
+        Self::with_compiler(config, timing, Schema::compile_without_validation)
+    }
+
+    fn with_compiler(config: &RegistryConfig, timing: RegistryTiming, compiler: Compiler) -> Result<Self, ConfigError> {
         let schemas = Cache::builder()
             .max_capacity(CACHE_BYTES)
             // The cache would refuse an entry that is heavier than its capacity.
@@ -126,6 +140,7 @@ impl Registry {
             client: RegistryClient::new(config, timing.request)?,
             timing,
             validate: config.validate.unwrap_or(true),
+            compiler,
             schemas: schemas.build(),
             latest: latest.build(),
             resolved: Cache::new(MAX_LATEST_SUBJECTS),
@@ -218,13 +233,13 @@ impl Registry {
         if let Some(entry) = self.schemas.get(name).await {
             return entry.schema;
         }
-        let loading = self
-            .schemas
-            .try_get_with_by_ref(name, self.load(&name.subject, name.id));
-        let entry = Box::pin(loading).await;
-        entry
-            .map_err(|what| CodecError::Registry(format!("schema {}: {what}", name.id)))?
-            .schema
+        let refusal = |what| CodecError::Registry(format!("schema {}: {what}", name.id));
+        self.load_into_cache(name).await.map_err(refusal)?.schema
+    }
+
+    fn load_into_cache<'a>(&'a self, name: &'a SchemaName) -> BoxFuture<'a, Result<CachedSchema, Arc<SchemaFailure>>> {
+        let loading = self.load(&name.subject, name.id);
+        Box::pin(self.schemas.try_get_with_by_ref(name, loading))
     }
 
     /// Encodes a key or value for `topic` with the latest schema of its subject. For Protobuf, `message` selects the
@@ -344,8 +359,9 @@ impl Registry {
     }
 
     async fn compile(&self, id: SchemaId, url: String, source: SchemaSource) -> Result<Arc<Schema>, SchemaFailure> {
+        let compile = self.compiler;
         // Compiling may take milliseconds, so it must not block the async runtime.
-        let compiled = tokio::task::spawn_blocking(move || Schema::compile(id, &url, &source)).await;
+        let compiled = tokio::task::spawn_blocking(move || compile(id, &url, &source)).await;
         let compiled = compiled.unwrap_or_else(|_| Err("compiling it failed".into()));
         let mut schema = compiled.map_err(SchemaFailure::Unusable)?;
         schema.validate = self.validate;

@@ -75,6 +75,14 @@ impl Schema {
     /// # Errors
     /// A sentence that says what is wrong with the schema.
     pub fn compile(id: SchemaId, url: &str, source: &SchemaSource) -> Result<Self, String> {
+        let mut schema = Self::compile_without_validation(id, url, source)?;
+        if let Compiled::Json(json, _) = &mut schema.compiled {
+            json.add_validation(id, source)?;
+        }
+        Ok(schema)
+    }
+
+    pub(crate) fn compile_without_validation(id: SchemaId, url: &str, source: &SchemaSource) -> Result<Self, String> {
         let info = |kind, name: Option<&str>| {
             Arc::new(SchemaInfo {
                 id: match id {
@@ -101,7 +109,7 @@ impl Schema {
                 Compiled::Protobuf(ProtobufSchema::parse(&source.text, references, &info)?)
             }
             "JSON" => {
-                let schema = JsonSchema::parse(id, &source.text, references)?;
+                let schema = JsonSchema::parse(&source.text)?;
                 let info = info("JSON", schema.title.as_deref());
                 Compiled::Json(schema, info)
             }

@@ -2,7 +2,7 @@
 
 use super::outline::outline;
 use super::{nulls, parse_document};
-use crate::{SchemaId, json};
+use crate::{SchemaId, SchemaSource, json};
 use jsonschema::{Draft, Retrieve, Uri, ValidationError, Validator};
 use serde_json::Value;
 use std::collections::HashMap;
@@ -11,21 +11,17 @@ use std::error::Error;
 /// The prefix of the [`address`] of each referenced schema.
 pub(super) const REFERENCES: &str = "registry://references/";
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Validation {
-    /// `None` if neither the schema nor a simplified form of it can be compiled.
+    /// `None` before [`Self::compile`], and if neither the schema nor a simplified form of it can be compiled.
     validator: Option<Validator>,
 }
 
 impl Validation {
-    /// Compiles the schema in `text`. Its `$ref`s may name only the `references`: no host or file is read.
-    pub fn compile<'a>(
-        id: SchemaId,
-        text: &str,
-        references: impl Iterator<Item = (&'a str, &'a str)>,
-    ) -> Result<Self, String> {
-        let references: Vec<(&str, &str)> = references.collect();
-        let names: Vec<&str> = references.iter().map(|(name, _)| *name).collect();
+    /// Compiles the schema. Its `$ref`s may name only its references: no host or file is read.
+    pub fn compile(&mut self, id: SchemaId, source: &SchemaSource) -> Result<(), String> {
+        let SchemaSource { text, references, .. } = source;
+        let names: Vec<&str> = references.iter().map(|(name, _)| name.as_str()).collect();
         let parse = |name: &str, text: &str| -> Result<Value, String> {
             let mut schema = parse_document(name, text)?;
             bind_references(&mut schema, &names);
@@ -40,7 +36,7 @@ impl Validation {
         for (index, (name, text)) in references.iter().enumerate() {
             let document = parse(name, text)?;
             documents.insert(address(index), document.clone());
-            documents.insert((*name).to_owned(), document);
+            documents.insert(name.clone(), document);
         }
         let (validator, warning) = match compile(&schema, documents.clone()) {
             Ok(validator) => (Some(validator), None),
@@ -60,7 +56,8 @@ impl Validation {
         if let Some(warning) = warning {
             tracing::warn!("schema {id}: {warning}");
         }
-        Ok(Self { validator })
+        self.validator = validator;
+        Ok(())
     }
 
     /// Validates the value of a consumed record. A JSON property that is `null` although the schema forbids `null`
