@@ -377,3 +377,12 @@ pub enum CatalogReply {
 
 /// The result of a command, which the state machine encodes and returns to the proposer.
 pub type CatalogResult = Result<CatalogReply, CatalogError>;
+
+/// A result has only strings and numbers, so this can't fail. If it did, the proposer would get an empty response.
+pub fn encode_result(result: &CatalogResult) -> Vec<u8> {
+    serde_json::to_vec(result).unwrap_or_default()
+}
+
+pub fn decode_result(json: &[u8]) -> Option<CatalogResult> {
+    serde_json::from_slice(json).ok()
+}

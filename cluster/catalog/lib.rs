@@ -33,6 +33,7 @@ pub use backup::{BackupCommand, BackupSchedule, Restore, RestoreSpec, RestoreSta
 pub use cleanup::{Cleanup, CleanupChange, CleanupPolicy};
 pub use command::{
     CatalogCommand, CatalogReply, CatalogResult, Requester, ScopeName, TopicChange, TopicSpec, UserChange, UserRef,
+    decode_result, encode_result,
 };
 pub use error::{CatalogError, ObjectKind};
 pub use gaps::{GAPS_VERSION, Gaps};

@@ -234,62 +234,61 @@ impl Forward {
     ///
     /// When this returns `Ok`, the command's order among this caller's submissions is fixed, and the returned future
     /// gives the outcome. Dropping that future abandons a forwarded command, unless the leader has proposed it already.
-    pub async fn submit(
+    #[allow(clippy::manual_async_fn)]
+    pub fn submit(
         &self,
         range: RangeId,
-        command: Payload,
+        mut command: Payload,
         deadline: Instant,
-    ) -> Result<PendingOutcome, ProposeError> {
-        if command.size() > MAX_COMMAND {
-            return Err(ProposeError::TooLarge(command.size()));
-        }
-        let mut command = command;
-        let mut acquired = self.inner.leases.acquired();
-        let mut changed = self.inner.parts.leaders.changed();
-        loop {
-            if let Some(transfer) = self
-                .inner
-                .parts
-                .host
-                .range(range)
-                .and_then(|local| local.transfer_end())
-            {
-                let _ = timeout_at(deadline, transfer.cancelled()).await;
+    ) -> impl Future<Output = Result<PendingOutcome, ProposeError>> {
+        // The attribute makes other crates call this crate's code for the block. Unlike a box, it allocates nothing.
+        #[inline(never)]
+        async move {
+            if command.size() > MAX_COMMAND {
+                return Err(ProposeError::TooLarge(command.size()));
             }
-            changed.borrow_and_update();
-            acquired.borrow_and_update();
-            let remote = match self.route(range)? {
-                Some(CommandRoute::Local(local)) => return self.submit_local(local, command).await,
-                Some(CommandRoute::Remote(stream)) => match self.inner.leases.ticket(stream.leader) {
-                    Ok(ticket) => Some((ticket, stream)),
-                    Err(TicketRefusal::Late) => return Err(ProposeError::Late),
-                    Err(TicketRefusal::NoLease) => None,
-                },
-                None => None,
-            };
-            let refused = ProposeError::NotLeader { range, leader: None };
-            match remote {
-                Some((ticket, stream)) => match stream.submit(command, ticket).await {
-                    Ok(outcome) => {
-                        self.inner.forwarded.count(ForwardedKind::Write);
-                        return Ok(outcome);
-                    }
-                    // The forwarding stream ended before it accepted the command. Yield before retrying, so that the
-                    // stream's task can first fail the commands that were in flight.
-                    Err(unsent) => {
-                        command = unsent;
-                        tokio::task::yield_now().await;
-                    }
-                },
-                // This member can't reach a majority, so waiting for a leader is pointless. Fail at once, so that the
-                // client tries another member.
-                None if !self.has_majority() => return Err(refused),
-                None if Origin::current().is_late() => return Err(ProposeError::Late),
-                None => tokio::select! {
-                    Ok(()) = changed.changed() => {}
-                    Ok(()) = acquired.changed() => {}
-                    () = sleep_until(deadline) => return Err(refused),
-                },
+            let mut acquired = self.inner.leases.acquired();
+            let mut changed = self.inner.parts.leaders.changed();
+            loop {
+                let host = &self.inner.parts.host;
+                if let Some(transfer) = host.range(range).and_then(|local| local.transfer_end()) {
+                    let _ = timeout_at(deadline, transfer.cancelled()).await;
+                }
+                changed.borrow_and_update();
+                acquired.borrow_and_update();
+                let remote = match self.route(range)? {
+                    Some(CommandRoute::Local(local)) => return self.submit_local(local, command).await,
+                    Some(CommandRoute::Remote(stream)) => match self.inner.leases.ticket(stream.leader) {
+                        Ok(ticket) => Some((ticket, stream)),
+                        Err(TicketRefusal::Late) => return Err(ProposeError::Late),
+                        Err(TicketRefusal::NoLease) => None,
+                    },
+                    None => None,
+                };
+                let refused = ProposeError::NotLeader { range, leader: None };
+                match remote {
+                    Some((ticket, stream)) => match stream.submit(command, ticket).await {
+                        Ok(outcome) => {
+                            self.inner.forwarded.count(ForwardedKind::Write);
+                            return Ok(outcome);
+                        }
+                        // The forwarding stream ended before it accepted the command. Yield before retrying, so that
+                        // the stream's task can first fail the commands that were in flight.
+                        Err(unsent) => {
+                            command = unsent;
+                            tokio::task::yield_now().await;
+                        }
+                    },
+                    // This member can't reach a majority, so waiting for a leader is pointless. Fail at once, so that
+                    // the client tries another member.
+                    None if !self.has_majority() => return Err(refused),
+                    None if Origin::current().is_late() => return Err(ProposeError::Late),
+                    None => tokio::select! {
+                        Ok(()) = changed.changed() => {}
+                        Ok(()) = acquired.changed() => {}
+                        () = sleep_until(deadline) => return Err(refused),
+                    },
+                }
             }
         }
     }
@@ -302,23 +301,30 @@ impl Forward {
     /// Like [`Forward::submit`], but waits for the outcome. If another member has become the leader and the command was
     /// certainly not applied, the command is retried until `deadline`. The caller must not submit further commands
     /// before this returns.
-    pub async fn propose(&self, range: RangeId, command: Payload, deadline: Instant) -> Result<Applied, ProposeError> {
-        let mut changed = self.inner.parts.leaders.changed();
-        loop {
-            changed.borrow_and_update();
-            let outcome = match self.submit(range, command.clone(), deadline).await {
-                Ok(pending) => pending.await,
-                Err(error) => Err(error),
-            };
-            match outcome {
-                Err(ProposeError::NotLeader { .. }) if Instant::now() < deadline && self.has_majority() => {
-                    // Wait for a route change, but retry after `RETRY_DELAY` even without one: the member that refused
-                    // the command may have better information about the leader by then.
-                    let _ = timeout_at(deadline.min(Instant::now() + RETRY_DELAY), changed.changed()).await;
+    pub fn propose(
+        &self,
+        range: RangeId,
+        command: Payload,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Applied, ProposeError>> {
+        Box::pin(async move {
+            let mut changed = self.inner.parts.leaders.changed();
+            loop {
+                changed.borrow_and_update();
+                let outcome = match self.submit(range, command.clone(), deadline).await {
+                    Ok(pending) => pending.await,
+                    Err(error) => Err(error),
+                };
+                match outcome {
+                    Err(ProposeError::NotLeader { .. }) if Instant::now() < deadline && self.has_majority() => {
+                        // Wait for a route change, but retry after `RETRY_DELAY` even without one: the member that
+                        // refused the command may have better information about the leader by then.
+                        let _ = timeout_at(deadline.min(Instant::now() + RETRY_DELAY), changed.changed()).await;
+                    }
+                    outcome => return outcome,
                 }
-                outcome => return outcome,
             }
-        }
+        })
     }
 
     fn has_majority(&self) -> bool {

@@ -16,7 +16,7 @@ use crate::work::{self, ENTRY_BYTES};
 use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
 use cluster::forward::Forward;
 use cluster::routes::Routes;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use proto::{peer_request::Request, peer_response::Part};
 use std::collections::BTreeSet;
@@ -90,10 +90,12 @@ impl Declarations {
     ///
     /// # Errors
     /// The catalog refused the command, or the proposal failed. A member that takes too long is not an error.
-    pub async fn declare(&self, command: CatalogCommand) -> Result<CatalogReply, CatalogFailure> {
-        let (reply, declared) = self.declare_local(command).await?;
-        self.wait_for_members(declared).await;
-        Ok(reply)
+    pub fn declare(&self, command: CatalogCommand) -> BoxFuture<'_, Result<CatalogReply, CatalogFailure>> {
+        Box::pin(async move {
+            let (reply, declared) = self.declare_local(command).await?;
+            self.wait_for_members(declared).await;
+            Ok(reply)
+        })
     }
 
     /// Proposes a declaration. Returns once this node has applied it. Pass the returned target to

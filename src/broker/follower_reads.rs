@@ -22,7 +22,7 @@ use crate::machine::MachineParts;
 use crate::ranges::{LocalRange, Ranges};
 use crate::reads::wakeups::Wakeups;
 use cluster::forward::Forward;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use leases::{Deletions, ReadLease};
 use parking_lot::Mutex;
 use partition_log::Logs;
@@ -109,19 +109,21 @@ impl FollowerReads {
         join_all(calls).await.into_iter().flatten().collect()
     }
 
-    async fn catch_up_with(&self, leader: NodeId, replicas: Vec<Arc<LocalRange>>) -> Vec<RangeId> {
-        let ranges: Vec<RangeId> = replicas.iter().map(|replica| replica.range.id()).collect();
-        if planted::has(Bug::TrustsOwnEnd) {
-            return ranges;
-        }
-        let commits = self.commits_at(leader, &ranges, Purpose::Read).await;
-        let mut waits = Vec::new();
-        for replica in replicas {
-            let range = replica.range.id();
-            let commit = commits.iter().find(|commit| commit.range == range.0);
-            waits.push(async move { self.keeps_up(&replica, commit).await.then_some(range) });
-        }
-        join_all(waits).await.into_iter().flatten().collect()
+    fn catch_up_with(&self, leader: NodeId, replicas: Vec<Arc<LocalRange>>) -> BoxFuture<'_, Vec<RangeId>> {
+        Box::pin(async move {
+            let ranges: Vec<RangeId> = replicas.iter().map(|replica| replica.range.id()).collect();
+            if planted::has(Bug::TrustsOwnEnd) {
+                return ranges;
+            }
+            let commits = self.commits_at(leader, &ranges, Purpose::Read).await;
+            let mut waits = Vec::new();
+            for replica in replicas {
+                let range = replica.range.id();
+                let commit = commits.iter().find(|commit| commit.range == range.0);
+                waits.push(async move { self.keeps_up(&replica, commit).await.then_some(range) });
+            }
+            join_all(waits).await.into_iter().flatten().collect()
+        })
     }
 
     /// Asks the member `leader` for the commit index of each of `ranges` that it leads. Empty if it does not respond.

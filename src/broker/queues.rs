@@ -144,7 +144,7 @@ impl Queues {
             let queues = weak.upgrade();
             let response = stop
                 .clone()
-                .run_until_cancelled_owned(async move { Box::pin(queues?.serve_member(request)).await });
+                .run_until_cancelled_owned(async move { queues?.serve_member(request).await });
             async move {
                 let refusal = || HandlerError("this node is stopping, or can't read the request".into());
                 sender.send(response.await.flatten().ok_or_else(refusal)?).await;

@@ -11,6 +11,7 @@ use super::AppendBatch;
 use arc_swap::ArcSwap;
 use cluster::catalog::{Catalog, CatalogState, Tenant, Topic};
 use connections::{BytePermit, BytePool, MemoryBudget, QuotaHolder, ResponsePool};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use record::{Compression, Encoding, Recompression, RecordBatchError};
 use std::collections::HashMap;
@@ -76,38 +77,40 @@ impl Recompressor {
     ///
     /// # Errors
     /// See [`Recompression::run`]. `batch` is then unchanged.
-    pub async fn recompress(
-        &self,
-        topic: &Topic,
-        batch: &mut AppendBatch,
+    pub fn recompress<'a>(
+        &'a self,
+        topic: &'a Topic,
+        batch: &'a mut AppendBatch,
         job: Recompression,
-    ) -> Result<BytePermit, RecordBatchError> {
-        let tenant = Tenant::Namespace(topic.namespace);
-        let database = QuotaHolder::Database(tenant, topic.database);
-        // Wait for the threads first, so that a queued job holds no memory.
-        let of_database = self.threads(database, self.threads_per_database).acquire_owned().await;
-        let of_tenant = self.threads(QuotaHolder::Tenant(tenant), self.threads_per_database + 1);
-        let of_tenant = of_tenant.acquire_owned().await;
-        let memory = self.memory.load().for_holder(database);
-        let mut permit = BytePermit::default();
-        memory.grow(&mut permit, job.memory_bytes()).await;
-        let sent = batch.bytes.clone();
-        let cancelled = CancellationToken::new();
-        let _cancels_on_drop = cancelled.clone().drop_guard();
-        // The job owns the permits, because it may outlive this future for a moment.
-        let running = threads::blocking(move || {
-            let _threads = (of_database, of_tenant);
-            let (header, bytes) = job.run(&sent, || !cancelled.is_cancelled())?;
-            permit.shrink_to(bytes.len());
-            if permit.has_overdraft() {
-                permit = memory.try_take(bytes.len()).unwrap_or(permit);
-            }
-            Ok((header, bytes, permit))
-        });
-        let (header, bytes, permit) = threads::finished(running).await?;
-        batch.header = header;
-        batch.bytes = bytes;
-        Ok(permit)
+    ) -> BoxFuture<'a, Result<BytePermit, RecordBatchError>> {
+        Box::pin(async move {
+            let tenant = Tenant::Namespace(topic.namespace);
+            let database = QuotaHolder::Database(tenant, topic.database);
+            // Wait for the threads first, so that a queued job holds no memory.
+            let of_database = self.threads(database, self.threads_per_database).acquire_owned().await;
+            let of_tenant = self.threads(QuotaHolder::Tenant(tenant), self.threads_per_database + 1);
+            let of_tenant = of_tenant.acquire_owned().await;
+            let memory = self.memory.load().for_holder(database);
+            let mut permit = BytePermit::default();
+            memory.grow(&mut permit, job.memory_bytes()).await;
+            let sent = batch.bytes.clone();
+            let cancelled = CancellationToken::new();
+            let _cancels_on_drop = cancelled.clone().drop_guard();
+            // The job owns the permits, because it may outlive this future for a moment.
+            let running = threads::blocking(move || {
+                let _threads = (of_database, of_tenant);
+                let (header, bytes) = job.run(&sent, || !cancelled.is_cancelled())?;
+                permit.shrink_to(bytes.len());
+                if permit.has_overdraft() {
+                    permit = memory.try_take(bytes.len()).unwrap_or(permit);
+                }
+                Ok((header, bytes, permit))
+            });
+            let (header, bytes, permit) = threads::finished(running).await?;
+            batch.header = header;
+            batch.bytes = bytes;
+            Ok(permit)
+        })
     }
 
     /// Compresses the uncompressed batches that the store has built for TessariQL or Redis, if their topics have a
@@ -121,7 +124,7 @@ impl Recompressor {
             {
                 let job = Recompression::of_uncompressed(batch.header, target);
                 // A batch that is too large to decompress stays uncompressed, which every consumer can read.
-                let _ = Box::pin(self.recompress(topic, batch, job)).await;
+                let _ = self.recompress(topic, batch, job).await;
             }
         }
     }

@@ -224,10 +224,8 @@ impl Coordinator {
     }
 
     async fn declare(&self, command: CatalogCommand) -> Result<(), GroupError> {
-        Box::pin(self.broker.declarations.declare(command))
-            .await
-            .map(drop)
-            .map_err(refusal)
+        let reply = self.broker.declarations.declare(command).await;
+        reply.map(drop).map_err(refusal)
     }
 }
 

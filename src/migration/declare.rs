@@ -173,7 +173,7 @@ impl MigrationService {
         auth::check_audit_capacity().map_err(unavailable)?;
         let begin = |line| self.auth.audit().begin(&caller.subject, caller.origin, line);
         let entries: Vec<_> = audit_lines.into_iter().map(begin).collect();
-        let result = self.broker.declarations.declare(command).boxed().await;
+        let result = self.broker.declarations.declare(command).await;
         for entry in entries {
             entry.finish(&result, |failure| matches!(failure, CatalogFailure::Range(_)));
         }

@@ -4,7 +4,6 @@ use crate::review::Destination;
 use crate::{MigrationService, Result, unavailable};
 use broker::{AccessError, OffsetQuery, PartitionQuery};
 use cluster::catalog::{CatalogState, Cleanup, Topic};
-use futures::FutureExt;
 use migration_api::{Bounds, MigratedTopic, MigrationError, MigrationScope};
 use std::ops::Range;
 use std::sync::Arc;
@@ -80,7 +79,7 @@ impl MigrationService {
         // A store creates its data ranges only when it gets its first topic, so they may have no leaders yet.
         let deadline = Instant::now() + self.broker.timing().failover();
         loop {
-            let responses = self.broker.queries.query_offsets(queries.to_vec()).boxed().await;
+            let responses = self.broker.queries.query_offsets(queries.to_vec()).await;
             let offsets: Result<Vec<_>> = queries
                 .iter()
                 .zip(responses)

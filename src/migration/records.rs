@@ -5,7 +5,6 @@ use crate::{MigrationService, Result, blocking, ended, unavailable};
 use broker::{BatchQuery, BatchRun, OffsetQuery, PartitionQuery};
 use bytes::Bytes;
 use cluster::catalog::CatalogState;
-use futures::FutureExt;
 use migration_api::{Bounds, MigrationError, ReadPart, ReadPosition, encode};
 use record::{BatchLimits, Offset, RecordReader, filter_batch};
 use storage::ids::TopicId;
@@ -103,7 +102,7 @@ impl MigrationService {
     }
 
     async fn read_runs(&self, queries: &[BatchQuery]) -> Result<Vec<BatchRun>> {
-        let runs = self.broker.queries.read_batch_runs(queries.to_vec()).boxed().await;
+        let runs = self.broker.queries.read_batch_runs(queries.to_vec()).await;
         queries
             .iter()
             .zip(runs)

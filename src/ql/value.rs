@@ -71,13 +71,12 @@ impl Value {
 
     /// An object with these fields, without those that are `NONE`.
     pub fn object<K: Into<String>>(fields: impl IntoIterator<Item = (K, Value)>) -> Self {
-        Self::Object(
-            fields
-                .into_iter()
-                .filter(|(_, value)| *value != Self::None)
-                .map(|(name, value)| (name.into(), value))
-                .collect(),
-        )
+        // `collect` would compile a sort for each type of iterator.
+        let mut object = BTreeMap::new();
+        for (name, value) in fields.into_iter().filter(|(_, value)| *value != Self::None) {
+            object.insert(name.into(), value);
+        }
+        Self::Object(object)
     }
 
     /// Returns the field `name` of an object. Returns `NONE` if the field is missing or the value is not an object.

@@ -15,6 +15,8 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use storage::ids::{NodeId, RangeId};
+use storage::machine::NewerVersion;
+use storage::version::check_supported;
 use uuid::Uuid;
 
 #[derive(Serialize, Deserialize)]
@@ -51,6 +53,28 @@ pub struct Rows {
     version: u64,
     #[serde(rename = "rights_version")]
     permissions_version: u64,
+}
+
+impl CatalogState {
+    /// The JSON of a checkpoint or a snapshot.
+    pub fn encode(&self) -> serde_json::Result<Vec<u8>> {
+        serde_json::to_vec(&Rows::from(self))
+    }
+
+    /// Decodes the JSON of a checkpoint or a snapshot. The outer error means that the JSON is damaged. The inner error
+    /// means that its store version is too new for this build. Without that check, this build would silently drop the
+    /// fields that it does not know, and diverge from the other members.
+    pub fn decode(json: &[u8]) -> serde_json::Result<Result<Self, NewerVersion>> {
+        #[derive(Deserialize)]
+        struct Versioned {
+            store_version: u32,
+        }
+        let Versioned { store_version } = serde_json::from_slice(json)?;
+        if let Err(newer) = check_supported("the catalog", store_version) {
+            return Ok(Err(newer));
+        }
+        Ok(Ok(serde_json::from_slice::<Rows>(json)?.into()))
+    }
 }
 
 impl From<&CatalogState> for Rows {

@@ -4,11 +4,12 @@ use super::CatalogError;
 use super::CatalogState;
 use super::barrier::NextRound;
 use super::machine::{CatalogMachine, PublishedCatalog};
-use super::{CatalogCommand, CatalogReply, CatalogResult};
+use super::{CatalogCommand, CatalogReply, decode_result};
 use crate::forward::{Forward, WeakForward};
 use crate::raft::{Applied, ProposeError, Range};
 use crate::timing::Timing;
 use arc_swap::ArcSwap;
+use futures::future::BoxFuture;
 use std::sync::Arc;
 use storage::ids::SYSTEM_RANGE;
 use storage::machine::LogIndex;
@@ -114,24 +115,26 @@ impl Catalog {
     }
 
     /// Like [`Self::propose`], but also returns the command's index in the catalog's log.
-    pub async fn propose_at(&self, command: CatalogCommand) -> Result<(LogIndex, CatalogReply), CatalogFailure> {
-        let command = command.encode()?;
-        let Applied { index, response } = match self.forward.load().upgrade() {
-            Some(forward) => {
-                let deadline = Instant::now() + self.timing().failover();
-                forward.propose(SYSTEM_RANGE, command, deadline).await?
+    pub fn propose_at(
+        &self,
+        command: CatalogCommand,
+    ) -> BoxFuture<'_, Result<(LogIndex, CatalogReply), CatalogFailure>> {
+        Box::pin(async move {
+            let command = command.encode()?;
+            let Applied { index, response } = match self.forward.load().upgrade() {
+                Some(forward) => {
+                    let deadline = Instant::now() + self.timing().failover();
+                    forward.propose(SYSTEM_RANGE, command, deadline).await?
+                }
+                None => self.range.submit(command).await?.await?,
+            };
+            let applied = timeout(self.timing().synced_response(), self.wait_applied(index));
+            if applied.await.is_err() {
+                tracing::warn!(?index, "this node's catalog lags behind the leader's");
             }
-            None => self.range.submit(command).await?.await?,
-        };
-        if timeout(self.timing().synced_response(), self.wait_applied(index))
-            .await
-            .is_err()
-        {
-            tracing::warn!(?index, "this node's catalog lags behind the leader's");
-        }
-        let outcome: CatalogResult = serde_json::from_slice(&response)
-            .map_err(|_| ProposeError::Unknown("the catalog's response cannot be read"))?;
-        Ok((index, outcome?))
+            let unreadable = ProposeError::Unknown("the catalog's response cannot be read");
+            Ok((index, decode_result(&response).ok_or(unreadable)??))
+        })
     }
 
     /// Like [`Self::read_barrier`], but only for the catalog's leader.

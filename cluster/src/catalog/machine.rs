@@ -1,12 +1,10 @@
 //! The state machine of the system range: applies commands and publishes views.
 
 use super::lag::CatalogLag;
-use super::{CatalogCommand, CatalogResult};
-use super::{CatalogState, Rows};
+use super::{CatalogCommand, CatalogState, encode_result};
 use crate::raft::marker_index;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use serde::Deserialize;
 use std::io;
 use std::sync::Arc;
 use storage::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload, SpaceEstimator};
@@ -42,30 +40,11 @@ pub struct CatalogMachine {
     stored: Option<u64>,
 }
 
-fn encode_state(state: &CatalogState) -> serde_json::Result<Vec<u8>> {
-    serde_json::to_vec(&Rows::from(state))
-}
-
-/// Decodes the JSON of a checkpoint or a snapshot. The outer error means that the JSON is damaged. The inner error
-/// means that its store version is too new for this build. Without that check, this build would silently drop the
-/// fields that it does not know, and diverge from the other members.
-fn decode_state(json: &[u8]) -> serde_json::Result<Result<CatalogState, NewerVersion>> {
-    #[derive(Deserialize)]
-    struct Versioned {
-        store_version: u32,
-    }
-    let Versioned { store_version } = serde_json::from_slice(json)?;
-    if let Err(newer) = check_supported("the catalog", store_version) {
-        return Ok(Err(newer));
-    }
-    Ok(Ok(serde_json::from_slice::<Rows>(json)?.into()))
-}
-
 impl CatalogMachine {
     /// Reads the last checkpoint from `meta`.
     pub fn open(meta: Arc<MetaStore>) -> Result<Self, MetaError> {
         let state = match meta.get(TABLE, STATE)? {
-            Some(bytes) => decode_state(&bytes)
+            Some(bytes) => CatalogState::decode(&bytes)
                 .map_err(MetaError::corrupt)?
                 .map_err(io::Error::other)?,
             None => CatalogState::default(),
@@ -102,7 +81,7 @@ impl CatalogMachine {
 impl Machine for CatalogMachine {
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
         let command = CatalogCommand::decode(&command.head)?;
-        let outcome: CatalogResult = self.state.apply(command);
+        let outcome = self.state.apply(command);
         // Stop if this build does not support the store version. Check the state after applying the command, not the
         // command itself: a `RaiseVersion` in the log may be refused, for example while an operator holds the version.
         if let Err(newer) = check_supported("the catalog", self.state.store_version()) {
@@ -113,9 +92,7 @@ impl Machine for CatalogMachine {
         if outcome.is_ok() {
             self.shared.view.store(Arc::new(self.state.clone()));
         }
-        // The command's result has only strings and numbers, so encoding it can't fail. If it did, the proposer would
-        // get an empty response, and treat the outcome as `Unknown`.
-        Ok(serde_json::to_vec(&outcome).unwrap_or_default().into())
+        Ok(encode_result(&outcome).into())
     }
 
     fn space_estimator(&self) -> SpaceEstimator {
@@ -130,7 +107,7 @@ impl Machine for CatalogMachine {
     }
 
     fn digest(&self) -> Option<u64> {
-        let json = encode_state(&self.state).ok()?;
+        let json = self.state.encode().ok()?;
         Some(crc_fast::crc32_iscsi(&json).into())
     }
 
@@ -139,11 +116,11 @@ impl Machine for CatalogMachine {
     }
 
     fn snapshot(&mut self) -> io::Result<Bytes> {
-        Ok(encode_state(&self.state)?.into())
+        Ok(self.state.encode()?.into())
     }
 
     fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, _fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
-        self.state = decode_state(&snapshot)?.map_err(io::Error::other)?;
+        self.state = CatalogState::decode(&snapshot)?.map_err(io::Error::other)?;
         self.last = marker_index(&marker)?.0;
         self.shared.view.store(Arc::new(self.state.clone()));
         // Force the next checkpoint to write the whole state. The snapshot comes from another member, so an equal
@@ -163,7 +140,7 @@ impl Machine for CatalogMachine {
         Box::new(move || {
             let mut changes = vec![Change::put(TABLE, MARKER, marker)];
             if let Some(state) = state {
-                changes.push(Change::put(TABLE, STATE, encode_state(&state)?));
+                changes.push(Change::put(TABLE, STATE, state.encode()?));
             }
             meta.write_when_space(changes, &stop, &"the catalog")
         })
@@ -202,12 +179,12 @@ mod tests {
         let in_log = raise(newer).unwrap_err().to_string();
         let snapshot = machine.snapshot().unwrap();
         assert_eq!(
-            decode_state(&snapshot).unwrap().unwrap().store_version(),
+            CatalogState::decode(&snapshot).unwrap().unwrap().store_version(),
             SUPPORTED_STORE_VERSION
         );
 
         let rows = format!(r#"{{"members":"in another form","store_version":{newer}}}"#);
-        let in_snapshot = decode_state(rows.as_bytes()).unwrap().unwrap_err().to_string();
+        let in_snapshot = CatalogState::decode(rows.as_bytes()).unwrap().unwrap_err().to_string();
         meta.write(vec![Change::put(TABLE, STATE, rows.into_bytes())]).unwrap();
         let in_checkpoint = CatalogMachine::open(meta).map(drop).unwrap_err().to_string();
         for refused in [in_log, in_snapshot, in_checkpoint] {

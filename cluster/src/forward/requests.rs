@@ -214,38 +214,40 @@ impl Forward {
 
     /// Sends a request to the member `to`, and returns the response as a stream. The request fails if the response is
     /// not complete after `within`. Except for a backup request, it also fails if this node's lease at `to` expires.
-    pub async fn request_stream(
+    pub fn request_stream(
         &self,
         to: NodeId,
         request: Request,
         within: Duration,
-    ) -> Result<ResponseStream, ForwardError> {
-        let mut client = ForwardClient::new(self.peers()?.channel(to, Class::Forward)?)
-            .max_encoding_message_size(MAX_MESSAGE)
-            .max_decoding_message_size(MAX_MESSAGE);
-        let deadline = Instant::now() + within;
-        let ticket = match request {
-            Request::Kafka(_) | Request::DeleteGroup(_) | Request::QueueChange(_) => {
-                Some(self.wait_for_ticket(to).await?)
+    ) -> BoxFuture<'_, Result<ResponseStream, ForwardError>> {
+        Box::pin(async move {
+            let mut client = ForwardClient::new(self.peers()?.channel(to, Class::Forward)?)
+                .max_encoding_message_size(MAX_MESSAGE)
+                .max_decoding_message_size(MAX_MESSAGE);
+            let deadline = Instant::now() + within;
+            let ticket = match request {
+                Request::Kafka(_) | Request::DeleteGroup(_) | Request::QueueChange(_) => {
+                    Some(self.wait_for_ticket(to).await?)
+                }
+                _ => None,
+            };
+            let lease_expiry = match request {
+                // Unlike other requests, a backup request is not cancelled when this node's lease at `to` expires. No
+                // client waits for it, and its upload would be costly to repeat.
+                Request::Backup(_) => CancellationToken::new(),
+                _ => self.inner.leases.expiry(to),
+            };
+            if let Some(kind) = ForwardedKind::of(&request) {
+                self.inner.forwarded.count(kind);
             }
-            _ => None,
-        };
-        let lease_expiry = match request {
-            // Unlike other requests, a backup request is not cancelled when this node's lease at `to` expires. No
-            // client waits for it, and its upload would be costly to repeat.
-            Request::Backup(_) => CancellationToken::new(),
-            _ => self.inner.leases.expiry(to),
-        };
-        if let Some(kind) = ForwardedKind::of(&request) {
-            self.inner.forwarded.count(kind);
-        }
-        let request = PeerRequest {
-            ticket: ticket.as_ref().map(Ticket::id),
-            request: Some(request),
-        };
-        let limit = ResponseLimit { deadline, lease_expiry };
-        let parts = limit.wait_for(Box::pin(client.request(request))).await?.into_inner();
-        Ok(ResponseStream { parts, limit, ticket })
+            let request = PeerRequest {
+                ticket: ticket.as_ref().map(Ticket::id),
+                request: Some(request),
+            };
+            let limit = ResponseLimit { deadline, lease_expiry };
+            let parts = limit.wait_for(client.request(request)).await?.into_inner();
+            Ok(ResponseStream { parts, limit, ticket })
+        })
     }
 
     async fn wait_for_ticket(&self, to: NodeId) -> Result<Ticket, ForwardError> {

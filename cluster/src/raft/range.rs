@@ -9,9 +9,10 @@ use crate::lease::Origin;
 use crate::liveness::Liveness;
 use crate::timing::Timing;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::errors::{LinearizableReadError::ForwardToLeader, RaftError};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -320,8 +321,8 @@ impl Range {
     }
 
     /// Submits a command and waits for the state machine's response.
-    pub async fn propose(&self, command: Payload) -> Result<Bytes, ProposeError> {
-        Ok(self.submit(command).await?.await?.response)
+    pub fn propose(&self, command: Payload) -> BoxFuture<'_, Result<Bytes, ProposeError>> {
+        Box::pin(async move { Ok(self.submit(command).await?.await?.response) })
     }
 
     /// Asks for a checkpoint of this replica, and does not wait for it. Does nothing while one is being written.
@@ -434,20 +435,22 @@ impl Range {
 
     /// Like [`Self::read_barrier`], but also returns the read index. Another replica is up to date for this read once
     /// it has applied the log up to that index.
-    pub(crate) async fn read_index(&self) -> Result<LogIndex, ProposeError> {
-        let inner = &self.inner;
-        inner.check_leads()?;
-        let confirmed = tokio::select! {
-            biased;
-            confirmed = inner.raft.ensure_linearizable(ReadPolicy::ReadIndex) => confirmed,
-            () = inner.liveness.until(|| inner.lacks_quorum()) => return Err(inner.not_leader(None)),
-        };
-        match confirmed {
-            Ok(read) => Ok(LogIndex(read.index())),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => Err(inner.not_leader(to.leader_id)),
-            Err(RaftError::APIError(_)) => Err(inner.not_leader(None)),
-            Err(RaftError::Fatal(fatal)) => Err(ProposeError::Fatal(fatal.to_string())),
-        }
+    pub(crate) fn read_index(&self) -> BoxFuture<'_, Result<LogIndex, ProposeError>> {
+        Box::pin(async move {
+            let inner = &self.inner;
+            inner.check_leads()?;
+            let confirmed = tokio::select! {
+                biased;
+                confirmed = inner.raft.ensure_linearizable(ReadPolicy::ReadIndex) => confirmed,
+                () = inner.liveness.until(|| inner.lacks_quorum()) => return Err(inner.not_leader(None)),
+            };
+            match confirmed {
+                Ok(read) => Ok(LogIndex(read.index())),
+                Err(RaftError::APIError(ForwardToLeader(to))) => Err(inner.not_leader(to.leader_id)),
+                Err(RaftError::APIError(_)) => Err(inner.not_leader(None)),
+                Err(RaftError::Fatal(fatal)) => Err(ProposeError::Fatal(fatal.to_string())),
+            }
+        })
     }
 }
 

@@ -8,7 +8,7 @@ use crate::work::{self, LOOKUP_BYTES};
 use crate::{BrokerParts, CommittedOffset, OffsetStoreError, ReaderChange, RemoteReader, StoredOffset};
 use cluster::catalog::{Catalog, Charges, Scope, ScopeKey, Tenant, Topic, limit_for_new_groups};
 use cluster::raft::ProposeError;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use partition_log::Offset;
 use prost::Message;
 use proto::{CommittedOffsetQuery, CommittedOffsetRow};
@@ -54,7 +54,7 @@ impl OffsetStore {
         if let Some(command) = database.and_then(|database| self.catalog.view().command_to_keep_store_groups(database))
         {
             // The offsets are unchanged after any error. The client's retry resolves its group id again.
-            let kept = Box::pin(self.catalog.propose(command)).await;
+            let kept = self.catalog.propose(command).await;
             kept.or(Err(ProposeError::NotLeader {
                 range: SYSTEM_RANGE,
                 leader: None,
@@ -373,18 +373,23 @@ impl OffsetStore {
     }
 
     /// Like [`Self::list_stored`], with each offset [behind its gap](Self::behind_gap).
-    async fn list_committed(&self, query: CommittedOffsetQuery) -> Result<Vec<CommittedOffsetRow>, OffsetStoreError> {
-        let mut rows = self.list_stored(query).await?;
-        for row in &mut rows {
-            let Some(committed) = &mut row.committed else { continue };
-            let offset = self.behind_gap(PartitionId::new(row.topic, row.index), committed.offset);
-            if offset != committed.offset {
-                // The rest describes lost records. The connector's metadata lists finished ones, counted from here.
-                (committed.offset, committed.leader_epoch) = (offset, -1);
-                committed.metadata.clear();
+    fn list_committed(
+        &self,
+        query: CommittedOffsetQuery,
+    ) -> BoxFuture<'_, Result<Vec<CommittedOffsetRow>, OffsetStoreError>> {
+        Box::pin(async move {
+            let mut rows = self.list_stored(query).await?;
+            for row in &mut rows {
+                let Some(committed) = &mut row.committed else { continue };
+                let offset = self.behind_gap(PartitionId::new(row.topic, row.index), committed.offset);
+                if offset != committed.offset {
+                    // The rest describes lost records. The connector's metadata lists finished ones, counted from here.
+                    (committed.offset, committed.leader_epoch) = (offset, -1);
+                    committed.metadata.clear();
+                }
             }
-        }
-        Ok(rows)
+            Ok(rows)
+        })
     }
 
     /// Runs a query on the leader of the coordinator range. The result contains everything acknowledged before this

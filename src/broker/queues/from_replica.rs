@@ -11,7 +11,7 @@ use super::selection::Selection;
 use super::{AcquireLimits, Acquired, FoundRecords, QueueError, QueuePartition, QueueResult, Queues, Records};
 use crate::StoredBatch;
 use crate::follower_reads::MAX_LAG;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use storage::ids::{NodeId, PartitionId};
 use storage::threads;
 use tokio::time::{Instant, timeout_at};
@@ -48,24 +48,26 @@ fn limits_for(records: &Records) -> AcquireLimits {
 impl Queues {
     /// Sends `request` to `node`, the leader of its partitions. If the request acquires or reads records, completes the
     /// response with batches from this member's own replica.
-    pub(super) async fn ask_leader(
+    pub(super) fn ask_leader(
         &self,
         node: NodeId,
         mut request: QueueRequest,
-    ) -> QueueResult<Vec<QueuePartitionResponse>> {
-        if !matches!(request.operation, Some(Operation::Acquire(_) | Operation::Read(_))) {
-            return self.ask_member(node, &request).await;
-        }
-        for target in &request.targets {
-            let replica = self.leader.local.followed_partition(target.partition());
-            request.has_replica.push(replica.is_some());
-        }
-        let responses = self.ask_member(node, &request).await?;
-        let mut completed = Vec::new();
-        for (target, response) in request.targets.iter().zip(responses) {
-            completed.push(self.add_batches(node, *target, response));
-        }
-        Ok(join_all(completed).await)
+    ) -> BoxFuture<'_, QueueResult<Vec<QueuePartitionResponse>>> {
+        Box::pin(async move {
+            if !matches!(request.operation, Some(Operation::Acquire(_) | Operation::Read(_))) {
+                return self.ask_member(node, &request).await;
+            }
+            for target in &request.targets {
+                let replica = self.leader.local.followed_partition(target.partition());
+                request.has_replica.push(replica.is_some());
+            }
+            let responses = self.ask_member(node, &request).await?;
+            let mut completed = Vec::new();
+            for (target, response) in request.targets.iter().zip(responses) {
+                completed.push(self.add_batches(node, *target, response));
+            }
+            Ok(join_all(completed).await)
+        })
     }
 
     async fn add_batches(

@@ -11,7 +11,7 @@ use super::{
     WindowCommand, Worker,
 };
 use crate::LocalReader;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use metrics::BrokerMetrics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,18 +50,20 @@ impl QueueLeader {
     }
 
     /// Executes the request, and returns one response for each queue partition in it.
-    pub async fn serve(&self, request: QueueRequest) -> Vec<QueuePartitionResponse> {
-        let targets = request.targets.clone();
-        let has_replica = request.has_replica.clone();
-        let mut responses = self.execute(request).await;
-        for (index, (target, response)) in targets.iter().zip(&mut responses).enumerate() {
-            if has_replica.get(index) == Some(&true) {
-                response.omit_batches();
-            } else if let Some(records) = response.records() {
-                self.local.count_sent(target.partition(), records.bytes());
+    pub fn serve(&self, request: QueueRequest) -> BoxFuture<'_, Vec<QueuePartitionResponse>> {
+        Box::pin(async move {
+            let targets = request.targets.clone();
+            let has_replica = request.has_replica.clone();
+            let mut responses = self.execute(request).await;
+            for (index, (target, response)) in targets.iter().zip(&mut responses).enumerate() {
+                if has_replica.get(index) == Some(&true) {
+                    response.omit_batches();
+                } else if let Some(records) = response.records() {
+                    self.local.count_sent(target.partition(), records.bytes());
+                }
             }
-        }
-        responses
+            responses
+        })
     }
 
     async fn execute(&self, request: QueueRequest) -> Vec<QueuePartitionResponse> {

@@ -95,8 +95,8 @@ impl Queues {
             work::count(|work| work.stored += request.targets.len() * ENTRY_BYTES + request.encoded_len());
         }
         let responses = match part.node {
-            None => Ok(Box::pin(self.leader.serve(request)).await),
-            Some(node) => Box::pin(self.ask_leader(node, request)).await,
+            None => Ok(self.leader.serve(request).await),
+            Some(node) => self.ask_leader(node, request).await,
         };
         work::count(|work| responses.iter().flatten().for_each(|response| response.add_to(work)));
         let request_indexes = part.request_indexes.into_iter();

@@ -7,6 +7,7 @@ use crate::{
     PartitionQuery, RemoteReader,
 };
 use cluster::catalog::Topic;
+use futures::future::BoxFuture;
 use partition_log::{Offset, ReadError};
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -25,35 +26,30 @@ impl Queries {
     /// Runs queries on the leaders of their partitions, and returns the results in order. Queries for the same remote
     /// leader share a request. Never waits for an election: a partition without a leader gives
     /// [`AccessError::NotLeader`].
-    pub async fn query_offsets(&self, queries: Vec<PartitionQuery>) -> Vec<Result<OffsetQueryResult, AccessError>> {
-        work::count(|work| work.loaded += queries.len() * LOOKUP_BYTES);
-        let slow = queries
-            .iter()
-            .any(|partition| partition.query.is_slow() && self.local.leads(&partition.topic, partition.index));
-        let by_id: Vec<_> = queries
-            .iter()
-            .map(|partition| (partition.id(), partition.query))
-            .collect();
-        let unconfirmed = self.local.unconfirmed(&by_id).await;
-        let results = if slow {
-            let local = self.local.clone();
-            let all = queries.clone();
-            let read = move || {
-                all.iter()
-                    .map(|partition| local.query_offset(partition, &unconfirmed))
-                    .collect()
+    pub fn query_offsets(
+        &self,
+        queries: Vec<PartitionQuery>,
+    ) -> BoxFuture<'_, Vec<Result<OffsetQueryResult, AccessError>>> {
+        Box::pin(async move {
+            work::count(|work| work.loaded += queries.len() * LOOKUP_BYTES);
+            let is_slow = |at: &PartitionQuery| at.query.is_slow() && self.local.leads(&at.topic, at.index);
+            let slow = queries.iter().any(is_slow);
+            let by_id: Vec<_> = queries.iter().map(|at| (at.id(), at.query)).collect();
+            let unconfirmed = self.local.unconfirmed(&by_id).await;
+            let results = if slow {
+                let local = self.local.clone();
+                let all = queries.clone();
+                let read = move || all.iter().map(|at| local.query_offset(at, &unconfirmed)).collect();
+                match storage::threads::blocking(read).await {
+                    Ok(results) => results,
+                    Err(error) => return all_failed(queries.len(), &error),
+                }
+            } else {
+                let read = |at| self.local.query_offset(at, &unconfirmed);
+                queries.iter().map(read).collect()
             };
-            match storage::threads::blocking(read).await {
-                Ok(results) => results,
-                Err(error) => return all_failed(queries.len(), &error),
-            }
-        } else {
-            queries
-                .iter()
-                .map(|partition| self.local.query_offset(partition, &unconfirmed))
-                .collect()
-        };
-        self.remote.query_offsets(&queries, results).await
+            self.remote.query_offsets(&queries, results).await
+        })
     }
 
     /// [`Self::query_offsets`] for one partition.
@@ -97,12 +93,14 @@ impl Queries {
     /// The queries that one member serves share a budget: the sum of their `max_bytes`. A batch that exceeds its
     /// query's limit takes budget from later queries. Once the budget is used up, the remaining queries return no
     /// batches, even if batches exist.
-    pub async fn read_batch_runs(&self, queries: Vec<BatchQuery>) -> Vec<Result<BatchRun, AccessError>> {
-        let results = self.read_current(&queries).await;
-        self.local.count_runs(queries.iter().map(BatchQuery::id), &results);
-        let results = self.remote.read_batch_runs(&queries, results).await;
-        work::count(|work| work.loaded += results.iter().flatten().map(BatchRun::bytes).sum::<usize>());
-        results
+    pub fn read_batch_runs(&self, queries: Vec<BatchQuery>) -> BoxFuture<'_, Vec<Result<BatchRun, AccessError>>> {
+        Box::pin(async move {
+            let results = self.read_current(&queries).await;
+            self.local.count_runs(queries.iter().map(BatchQuery::id), &results);
+            let results = self.remote.read_batch_runs(&queries, results).await;
+            work::count(|work| work.loaded += results.iter().flatten().map(BatchRun::bytes).sum::<usize>());
+            results
+        })
     }
 
     /// Reads the partitions that this node leads, and those for which its follower replica is sufficiently up to date.

@@ -186,11 +186,7 @@ impl ScriptRun<'_> {
             RestoreState::Running => progress = backup.status().await.unwrap_or_default().restore,
             RestoreState::Done => {
                 // Wait until the other members know the restored topics, as after any declaration.
-                let _ = timeout(
-                    MAX_WAIT,
-                    broker.declarations.declare(CatalogCommand::ReadBarrier).boxed(),
-                )
-                .await;
+                let _ = timeout(MAX_WAIT, broker.declarations.declare(CatalogCommand::ReadBarrier)).await;
                 if catalog.backup_schedule().is_some() {
                     // Run a backup round now. Until the next round, the backup lacks the restored topics, so a RESTORE
                     // STORE would lose them. An error is ignored here, because INFO FOR HEALTH reports it.

@@ -51,7 +51,8 @@ pub(super) async fn recompress(
             target,
             max_batch_bytes: item.limit,
         };
-        match Box::pin(call.broker().recompressor.recompress(&item.target.topic, batch, job)).await {
+        let recompressor = &call.broker().recompressor;
+        match recompressor.recompress(&item.target.topic, batch, job).await {
             Ok(memory) => {
                 converted.memory.push(memory);
                 converted.growth += batch.bytes.len().saturating_sub(item.sent.len());
