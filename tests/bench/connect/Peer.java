@@ -91,8 +91,9 @@ class Peer {
     }
 
     static String event(ConsumerRecord<String, byte[]> record, GenericDatumReader<Object> avro) {
-        return "{\"specversion\":\"1.0\",\"type\":\"io.tessaridb.kafka.record.v1\",\"source\":\"/kafka/" + record.topic()
-                + "\",\"id\":\"" + id(record) + "\",\"time\":\"" + Instant.ofEpochMilli(record.timestamp())
+        return "{\"specversion\":\"1.0\",\"type\":\"io.tessaridb.kafka.record.v1\",\"source\":\"/kafka/"
+                + record.topic() + "\",\"id\":\"" + id(record)
+                + "\",\"time\":\"" + Instant.ofEpochMilli(record.timestamp())
                 + "\",\"subject\":\"" + record.key() + "\",\"partitionkey\":\"" + record.key()
                 + "\",\"kafkagroup\":\"bench\",\"kafkatopic\":\"" + record.topic()
                 + "\",\"kafkapartition\":" + record.partition() + ",\"kafkaoffset\":\"" + record.offset()
@@ -117,7 +118,8 @@ class Peer {
                         .ordering(ProcessingOrder.KEY)
                         .maxConcurrency(CONCURRENCY)
                         .batchSize(batch)
-                        .consumer(new KafkaConsumer<>(properties, new StringDeserializer(), new ByteArrayDeserializer()))
+                        .consumer(new KafkaConsumer<>(
+                                properties, new StringDeserializer(), new ByteArrayDeserializer()))
                         .build());
         processor.subscribe(List.of(args[1]));
         processor.poll(context -> {
