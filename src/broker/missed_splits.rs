@@ -1,8 +1,8 @@
 //! Brings a range and the catalog to the same split, after a forced recovery has cut the log of one of them.
 //!
 //! A range that has missed a split still holds the partitions of its child. If no replica of the child has survived,
-//! the range takes them back. If the child has a replica elsewhere, or was given up, the range discards them. `survey.rs`
-//! handles the splits that only the catalog has missed, except for their last step.
+//! the range takes them back. If the child has a replica elsewhere, or was given up, the range discards them.
+//! `survey.rs` handles the splits that only the catalog has missed, except for their last step.
 
 use crate::Hosting;
 use crate::command::RangeCommand;
