@@ -154,7 +154,7 @@ pub(crate) async fn append(shared: &Arc<RespContext>, commands: Vec<Xadd>) -> Bo
         let stored = stored.await;
         let mut results = locations.into_iter().map(|(batch, index)| {
             let mut appended = stored[batch].clone()?;
-            appended.base_offset = appended.base_offset + index;
+            appended.base_offset += index;
             Ok::<_, AppendError>(appended)
         });
         let mut trims = Vec::new();
