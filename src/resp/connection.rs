@@ -34,7 +34,7 @@ use std::task::Poll;
 use std::time::Instant;
 use tls::ClientStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::task::unconstrained;
+use tokio::task::{unconstrained, yield_now};
 
 /// A connection may buffer this many bytes of input without acquiring memory from the port's budget for requests.
 pub(super) const READ_AHEAD_BYTES: usize = 8 << 10;
@@ -166,8 +166,11 @@ impl RespConnection<'_> {
                             self.wait_for_quota(LOADS_AND_STORES).await?;
                         }
                         // The rest of a pipeline may have arrived already.
-                        if self.gathered.commands.is_empty() || self.read().now_or_never().unwrap_or(Ok(0))? == 0 {
-                            break;
+                        let has_gathered = !self.gathered.commands.is_empty();
+                        match has_gathered.then(|| self.read().now_or_never()).flatten() {
+                            Some(Ok(1..)) => {}
+                            Some(Err(error)) => return self.submit().await.and(Err(error)),
+                            Some(Ok(0)) | None => break,
                         }
                     }
                     Err(malformed) => {
@@ -319,6 +322,12 @@ impl RespConnection<'_> {
             self.gathered.bytes += request.command.size();
             if self.gathered.bytes >= GATHER_BYTES {
                 self.submit().await?;
+                // An endless pipeline must neither keep other tasks waiting, nor its own replies.
+                yield_now().await;
+                if let Some(replies) = front(&mut self.pending).now_or_never() {
+                    self.push_reply(replies);
+                }
+                self.flush().await?;
             }
             return Ok(());
         }

@@ -262,6 +262,23 @@ async fn a_pipeline_becomes_one_batch_for_each_stream_and_each_reply_keeps_its_p
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_limit_of_a_trim_applies_to_each_command_of_a_pipeline() {
+    let trio = SpreadCluster::new().await;
+    let topic = trio.topic("t").await;
+    let server = open(&trio, RespConfig::default()).await;
+    let mut client = Client::new(&server).await;
+    let key = format!("{}/{}", topic.full_name(), trio.partition_of(&topic, 1));
+    // Enough for several batches.
+    let add = format!("XADD {key} MAXLEN ~ 10 LIMIT 5 * a x");
+    client.send_together(&[add.as_str(); 1000]).await;
+    for n in 1..=1000 {
+        let id = format!("{TIME}-{n}");
+        client.expect_reply(&format!("${} {id}", id.len())).await;
+    }
+    client.ask(&format!("XLEN {key}"), ":10").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_command_closes_only_its_connection() {
     let trio = SpreadCluster::new().await;
     let config = RespConfig {

@@ -10,8 +10,8 @@ use super::errors::RespError;
 use super::id;
 use super::number::integer;
 use super::stream::StreamPartition;
-use broker::Broker;
 use broker::entry_ids::EntryId;
+use broker::{Broker, OffsetQuery};
 use cluster::catalog::{CleanupPolicy, Topic};
 use partition_log::Offset;
 use std::ops::Range;
@@ -141,6 +141,17 @@ impl Trim {
         let limit = self.limit.unwrap_or(i64::MAX);
         let to = to.min(stored.end).min(stored.start.saturating_add(limit));
         Ok((to > stored.start).then_some(to))
+    }
+
+    /// The log start from which LIMIT counts. Earlier commands may have trimmed the stream since it was at `known`.
+    pub(crate) async fn current_start(&self, broker: &Broker, stream: &StreamPartition, known: Offset) -> Offset {
+        if self.limit.is_none() {
+            return known;
+        }
+        let now = broker
+            .queries
+            .query_offset(&stream.topic, stream.index, OffsetQuery::Unconfirmed);
+        now.await.map_or(known, |now| now.offsets.log_start.max(known))
     }
 
     /// An XADD skips its trim if the trim would remove fewer entries than this.

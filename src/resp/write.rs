@@ -186,16 +186,17 @@ pub(crate) async fn append(shared: &Arc<RespContext>, commands: Vec<Xadd>) -> Bo
 async fn trim_after_append(broker: &Broker, trims: Vec<(StreamPartition, Trim, Appended)>) {
     let mut starts: BTreeMap<PartitionId, (StreamPartition, Offset)> = BTreeMap::new();
     for (stream, trim, appended) in trims {
-        match trim
-            .start(broker, &stream, appended.log_start..appended.base_offset + 1)
-            .await
-        {
-            Ok(Some(to)) if to - appended.log_start >= trim.min_entries() => {
-                if !trim.keeps_enough(broker, &stream, to..appended.base_offset + 1).await {
-                    continue;
+        // Each trim continues where the one before it has ended, because LIMIT applies to each command.
+        let from = match starts.get(&stream.partition()) {
+            Some((_, start)) => *start,
+            None => trim.current_start(broker, &stream, appended.log_start).await,
+        };
+        let end = appended.base_offset + 1;
+        match trim.start(broker, &stream, from..end).await {
+            Ok(Some(to)) if to - from >= trim.min_entries() => {
+                if trim.keeps_enough(broker, &stream, to..end).await {
+                    starts.insert(stream.partition(), (stream, to));
                 }
-                let (_, start) = starts.entry(stream.partition()).or_insert((stream, to));
-                *start = to.max(*start);
             }
             Ok(_) => {}
             Err(error) => {

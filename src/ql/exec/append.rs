@@ -22,6 +22,11 @@ use std::sync::Arc;
 /// A message with more bytes of text than this is encoded on a blocking thread, so that it does not delay other tasks.
 const MAX_INLINE_BYTES: usize = 256 << 10;
 
+/// A statement splits its messages into batches that fit the topic's size limit. If that limit is below this many
+/// bytes, this value is used instead, to leave room for the batch header. Each message must still fit the topic's
+/// limit.
+const MIN_BATCH_LIMIT: usize = 64 << 10;
+
 /// Turns values into batches, and appends them.
 pub struct MessageWriter {
     pub(super) broker: Arc<Broker>,
@@ -65,7 +70,7 @@ impl MessageWriter {
                     partition,
                     key,
                     document,
-                    limit,
+                    limit: limit.max(MIN_BATCH_LIMIT),
                 },
             )?;
         }

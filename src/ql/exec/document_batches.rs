@@ -9,10 +9,6 @@ use std::collections::BTreeMap;
 use storage::clock::own_ms;
 use storage::ids::{PartitionId, RangeId};
 
-/// Messages are split into batches that fit the topic's size limit. If that limit is below this many
-/// bytes, this value is used instead, to leave room for the batch header. Each message must still fit the topic's
-/// limit.
-const MIN_BATCH_LIMIT: usize = 64 << 10;
 /// The highest size limit, in bytes, for a batch that is built here, even if the topic allows more. Consumers
 /// based on librdkafka get stuck at a batch of 100 MB.
 const MAX_BATCH_LIMIT: usize = 16 << 20;
@@ -25,7 +21,7 @@ pub struct EncodedMessage {
     pub partition: u32,
     pub(super) key: Option<Vec<u8>>,
     pub(super) document: Document,
-    /// The size limit of the message's topic.
+    /// The message joins no batch that would then have more bytes.
     pub(super) limit: usize,
 }
 
@@ -96,7 +92,7 @@ impl EncodedMessage {
     fn fits_into(&self, builder: &BatchBuilder) -> bool {
         let len = |part: &Option<Vec<u8>>| part.as_ref().map_or(0, Vec::len);
         let record = len(&self.key) + self.document.json.len() + len(&self.document.types) + RECORD_OVERHEAD;
-        builder.uncompressed_len() + record <= self.limit.clamp(MIN_BATCH_LIMIT, MAX_BATCH_LIMIT)
+        builder.uncompressed_len() + record <= self.limit.min(MAX_BATCH_LIMIT)
     }
 }
 

@@ -10,6 +10,8 @@ use tls::CertificateError;
 
 /// Shorter than the shell's wait for its first response, so that the error names the connection.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(9);
+/// A command that must not retry still needs time for its one attempt.
+const MIN_CONNECT_TIMEOUT: Duration = Duration::from_millis(900);
 /// A node closes a connection after 10 idle seconds. A request at that moment would have an unknown outcome.
 const MAX_IDLE: Duration = Duration::from_secs(5);
 /// Maximum size of a script's response, in bytes. A response may be larger than its messages, because each byte of
@@ -30,7 +32,7 @@ pub(super) fn trusting(ca: Option<&Path>) -> Result<ClientConfig, CertificateErr
 pub(super) fn client(tls: &ClientConfig, connect_timeout: Duration) -> Client {
     let builder = Client::builder()
         .tls_backend_preconfigured(tls.clone())
-        .connect_timeout(connect_timeout.min(CONNECT_TIMEOUT))
+        .connect_timeout(connect_timeout.clamp(MIN_CONNECT_TIMEOUT, CONNECT_TIMEOUT))
         .pool_idle_timeout(MAX_IDLE)
         .redirect(redirect::Policy::none())
         .user_agent(concat!("tessaridb/", env!("CARGO_PKG_VERSION")))
