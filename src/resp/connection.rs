@@ -40,6 +40,8 @@ use tokio::task::{unconstrained, yield_now};
 pub(super) const READ_AHEAD_BYTES: usize = 8 << 10;
 /// XADDs are submitted together, up to this many bytes. A read of one entry loads its whole batch.
 const GATHER_BYTES: usize = 32 << 10;
+/// And up to this many commands, during which no other task runs on the thread.
+const GATHER_COMMANDS: usize = 256;
 /// Completed replies are written together, up to this many bytes.
 const WRITE_BATCH_BYTES: usize = 64 << 10;
 
@@ -320,7 +322,7 @@ impl RespConnection<'_> {
             self.gathered.commands.push(command);
             self.gathered.running.push((start, permit));
             self.gathered.bytes += request.command.size();
-            if self.gathered.bytes >= GATHER_BYTES {
+            if self.gathered.bytes >= GATHER_BYTES || self.gathered.commands.len() >= GATHER_COMMANDS {
                 self.submit().await?;
                 // An endless pipeline must neither keep other tasks waiting, nor its own replies.
                 yield_now().await;
