@@ -9,10 +9,11 @@ use std::path::PathBuf;
 use std::{env, fs};
 
 /// Each patch, and the file that it changes.
-const PATCHES: [(&str, &str); 3] = [
+const PATCHES: [(&str, &str); 4] = [
     ("batch-by-batch", "rdkafka_msgset_reader.c"),
     ("failover-deadlock", "rdkafka_offset.c"),
     ("header-name-size", "rdkafka_header.c"),
+    ("no-cleanup-at-exit", "rdkafka_ssl.c"),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -87,18 +87,22 @@ fn a_large_setup_changes_under_load_and_no_client_sees_an_error() {
         assert_eq!(wire.authenticate("app", "app 1").error_code, 0);
         wire
     }));
-    clients.until_progress();
+    // Their requests also keep these connections from counting as idle.
+    let mut assert_served = |topics| {
+        clients.until_progress();
+        for wire in &mut wires {
+            let request = MetadataRequest::default().with_topics(None);
+            let metadata: MetadataResponse = wire.call(ApiKey::Metadata, 12, &request);
+            assert_eq!(metadata.topics.len(), topics, "the topics that app sees");
+        }
+    };
+    assert_served(1);
     assert_ends(apply(0, 1, "--yes"), 0, "Applied");
-    clients.until_progress();
+    assert_served(2);
     assert_ends(apply(1, 2, "--dry-run"), DIFFERS, "DROP USER u10;");
     assert_ends(apply(1, 2, "--yes"), 0, "ALTER USER app SET PASSWORD");
-    clients.until_progress();
+    assert_served(2);
     assert_eq!(apply(2, 2, "--yes"), (0, "The store matches the file.\n".to_owned()));
-    clients.until_progress();
-    for wire in &mut wires {
-        let request = MetadataRequest::default().with_topics(None);
-        let metadata: MetadataResponse = wire.call(ApiKey::Metadata, 12, &request);
-        assert_eq!(metadata.topics.len(), 2, "app sees events and t200");
-    }
+    assert_served(2);
     clients.finish();
 }
