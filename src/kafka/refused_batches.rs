@@ -160,17 +160,16 @@ impl RefusedBatches {
             Predecessor::Topic(topic) => self.continues_earlier_topic(batch, topic),
             Predecessor::Lost => false,
         };
-        if has_peers && !continues() && self.may_be_in_flight(batch) {
-            return false;
-        }
+        let waits = has_peers && !continues() && self.may_be_in_flight(batch);
         self.update_state(batch, |known| {
             let missing = known.missing;
             let follows = missing.is_some_and(|missing| missing.0 > batch.epoch || batch.is_after(missing));
             let first = !follows && !known.has_stored(batch.epoch);
+            // Note a batch that still waits, too, because the wait may end between it and the next one.
             if first {
                 known.missing = Some(batch.start());
             }
-            first
+            first && !waits
         })
         .unwrap_or(true)
     }
@@ -288,6 +287,16 @@ mod tests {
         assert!(skipped.is_gap_after_refusal(three, 10));
         skipped.stored(one);
         assert!(!skipped.is_gap_after_refusal(three, 10), "a gap of the client's own");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_batch_begins_ahead_of_one_that_has_waited() {
+        let known = RefusedBatches::default();
+        let may_begin = |first| known.may_begin(batch(0, first), Predecessor::Lost, true);
+        assert!(!may_begin(12) && !may_begin(10));
+        tokio::time::advance(IN_FLIGHT_TIME).await;
+        assert!(!may_begin(12), "10 would be out of order behind it");
+        assert!(may_begin(10));
     }
 
     #[tokio::test(start_paused = true)]
