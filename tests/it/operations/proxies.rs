@@ -16,7 +16,9 @@ fn server(status: u16, body: &'static str) -> (String, Receiver<String>) {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
-            let _ = sender.send(head.into_iter().next().unwrap_or_default());
+            // A request that is cancelled may leave a connection without any line.
+            let Some(first) = head.into_iter().next() else { continue };
+            let _ = sender.send(first);
             let length = body.len();
             let _ = write!(
                 stream,
