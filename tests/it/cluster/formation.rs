@@ -375,11 +375,10 @@ fn a_stopped_leader_hands_over_first() {
     let mut cluster = Cluster::form(3);
     let status = cluster.nodes[0].terminate();
     assert!(status.success(), "{status:?}: {}", cluster.nodes[0].log());
-    assert!(
-        cluster.nodes[0].log().contains("leadership transferred"),
-        "{}",
-        cluster.nodes[0].log()
-    );
+    // The control loop also transfers the leaderships of a stopping member, and may be first.
+    let log = cluster.nodes[0].log();
+    let transfers = ["leadership transferred", "changed the leader of a range"];
+    assert!(transfers.iter().any(|line| log.contains(line)), "{log}");
     cluster.anywhere(&[1, 2], "DEFINE NAMESPACE after");
 }
 
