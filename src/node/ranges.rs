@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
+use storage::machine::Machine;
 use storage::meta::{MetaError, MetaStore};
 use tokio::time::Instant;
 
@@ -86,6 +87,9 @@ async fn start(host: &RangeHost, broker: &Broker, row: &RangeRow, how: Start) ->
     if machine.has_unapplied_records() {
         let host = host.clone();
         machine = storage::threads::blocking(move || machine.adopt_records_if_alone(&host)).await??;
+    }
+    if let Some((parent, marker)) = row.ancestors.last().zip(machine.recovered()) {
+        host.lift_new_child(row.id, *parent, &marker).await?;
     }
     let range = host.start(row.id, Box::new(machine), how).await?;
     broker.hosting.add_range(row.id, range);
@@ -293,7 +297,7 @@ mod tests {
     use std::io;
     use std::path::Path;
     use storage::fs::MemoryFs;
-    use storage::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
+    use storage::machine::{BulkFetcher, CheckpointJob, EntryPosition, NewerVersion, Payload};
     use tokio::sync::mpsc;
 
     /// A state machine whose checkpoints finish only when the test ends.

@@ -4,8 +4,8 @@
 //! checkpoint. No entry in the child's log holds that initial state, so a member without a replica of the parent must
 //! begin with a snapshot.
 
-use super::host::RangeHost;
-use super::state_machine::encode_marker;
+use super::host::{HostError, RangeHost};
+use super::state_machine::{decode_marker, encode_marker};
 use super::store::durable;
 use super::synthetic::elect_above;
 use super::{SnapshotMeta, StoredMembership, to_raft};
@@ -37,8 +37,12 @@ pub(super) async fn inherit_term(group: &GroupLog, checkpoint: &SnapshotMeta) ->
     let Some(last) = checkpoint.last_log_id.filter(|_| group.state().vote.is_none()) else {
         return Ok(());
     };
+    begin_term(group, last.leader_id.term).await
+}
+
+async fn begin_term(group: &GroupLog, term: u64) -> io::Result<()> {
     let vote = wal::Vote {
-        term: last.leader_id.term,
+        term,
         node: NodeId::default(),
         committed: false,
     };
@@ -50,6 +54,24 @@ pub(super) async fn inherit_term(group: &GroupLog, checkpoint: &SnapshotMeta) ->
 }
 
 impl RangeHost {
+    /// Keeps the term of a child above its parent's, if a recovery has lifted the parent before the child's first start
+    /// on this node. The history that was lost may have used the term of the child's first checkpoint, `marker`.
+    ///
+    /// # Errors
+    /// `marker` can't be read, or the log can't be written.
+    pub async fn lift_new_child(&self, child: RangeId, parent: RangeId, marker: &[u8]) -> Result<(), HostError> {
+        let vote = |id| {
+            self.ranges_in_log()
+                .contains(&id)
+                .then(|| self.group(id).state().vote)?
+        };
+        let first = decode_marker(marker)?.last_log_id.map_or(0, |last| last.leader_id.term);
+        if let (None, Some(lifted)) = (vote(child), vote(parent).filter(|vote| vote.term >= first)) {
+            begin_term(&self.group(child), lifted.term + SKIPPED_TERMS).await?;
+        }
+        Ok(())
+    }
+
     /// Stands for election in a range without a leader at once, instead of waiting for this node's turn.
     pub async fn elect(&self, range: RangeId) {
         if let Some(range) = self.range(range) {

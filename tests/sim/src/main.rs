@@ -124,7 +124,7 @@ impl Options {
 }
 
 /// Disaster seeds that have each found a rare fault.
-const RARE_DISASTERS: [u64; 9] = [
+const RARE_DISASTERS: [u64; 11] = [
     41,  // A banned node stops, even while it waits to join.
     45,  // The catalog can continue on a member without a vote.
     83,  // Health reports a catalog without a leader.
@@ -134,6 +134,8 @@ const RARE_DISASTERS: [u64; 9] = [
     471, // A former voter that has missed a split still joins the child.
     486, // A parent that has missed a split lets go of a child that needs its member's vote.
     562, // The catalog adopts a split of empty partitions behind one that it has begun.
+    808, // No batch of a continuing producer begins the log ahead of one that has waited.
+    862, // The child of a split that a restored snapshot continues uses no leader epoch again.
 ];
 
 /// The tests, for the test runner.
