@@ -124,10 +124,11 @@ impl Options {
 }
 
 /// Disaster seeds that have each found a rare fault.
-const RARE_DISASTERS: [u64; 11] = [
+const RARE_DISASTERS: [u64; 12] = [
     41,  // A banned node stops, even while it waits to join.
     45,  // The catalog can continue on a member without a vote.
     83,  // Health reports a catalog without a leader.
+    168, // A replica that one move has left behind continues a range that lost its voters during the next.
     182, // A repeated drop is saved once, even if a range responds late.
     265, // A repeated drop is saved once, even if the topic took a record during the first one.
     277, // A recovery continues a range whose lost member has been replaced meanwhile.

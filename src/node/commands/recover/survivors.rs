@@ -33,8 +33,11 @@ pub(super) async fn choose(
             .flatten()
             .copied()
             .filter(|node| is_gone(state, *node));
-        // This replica may have missed that the range has moved to other members.
-        let row = state.range(replica.range);
+        // This replica may have missed that the range has moved to other members. Until a move has ended, the new
+        // voters may have less than a replica that an earlier move has left here.
+        let row = state
+            .range(replica.range)
+            .filter(|row| row.former_voters.iter().all(BTreeSet::is_empty));
         let has_moved =
             row.is_some_and(|row| !row.may_have_replica(me) && row.has_majority(|node| !is_gone(state, node)));
         !has_moved && !state.was_given_up(replica.range) && !replica.has_quorum_without(&gone.collect())
