@@ -350,7 +350,7 @@ impl Range {
     }
 
     /// The range's voters, as far as this node knows.
-    pub(crate) fn voters(&self) -> Vec<NodeId> {
+    pub fn voters(&self) -> Vec<NodeId> {
         self.inner.raft.voter_ids().collect()
     }
 

@@ -36,6 +36,8 @@ pub struct Operator<'a> {
     pub revived: BTreeSet<String>,
     /// The ranges whose loss the operator has confirmed with `--give-up-only-replicas`.
     pub confirmed_ranges: BTreeSet<RangeId>,
+    /// The ranges that `unsafe-recover` has found still within their parents. A parent's confirmed loss includes them.
+    pub unborn_ranges: BTreeSet<RangeId>,
     pub veterans: Vec<Arc<Veterans>>,
 }
 
@@ -57,6 +59,7 @@ impl<'a> Operator<'a> {
             has_new_incarnation: false,
             revived: BTreeSet::new(),
             confirmed_ranges: BTreeSet::new(),
+            unborn_ranges: BTreeSet::new(),
             veterans: Vec::new(),
         }
     }

@@ -102,7 +102,9 @@ impl Operator<'_> {
             return self.recover_majority(Source::Intact);
         }
         let is_safe = |row: &RangeRow| row.voters.len() >= 3 && row.holders().count() == row.voters.len();
-        let is_safe = catalog.ranges().all(|row| row.is_empty() || is_safe(row));
+        let is_safe = catalog
+            .ranges()
+            .all(|row| row.is_empty() || is_safe(row) && !self.is_short_of_voters(row.id));
         if lost.is_empty() || is_safe && dead.len() == 1 {
             return Ok(());
         }
@@ -124,6 +126,14 @@ impl Operator<'_> {
         Ok(())
     }
 
+    /// Whether a range has no leader, and fewer voters than the three in its row. A member that was dropped by force
+    /// loses its vote before its successor gets one.
+    fn is_short_of_voters(&self, id: RangeId) -> bool {
+        let replicas = || self.serving_nodes().filter_map(|node| node.host.range(id));
+        !replicas().any(|range| range.leadership().borrow().serves_here)
+            && replicas().any(|range| range.voters().len() == 2)
+    }
+
     /// Whether health says that the store has no majority, or that the catalog still has no leader after an election.
     fn has_lost_catalog(&mut self) -> Done<bool> {
         for _ in 0..ELECTION_MS / NOTICE_MS {
@@ -141,7 +151,12 @@ impl Operator<'_> {
     fn unsafe_recover(&mut self, node: usize, request: &mut UnsafeRecover) -> Result<String, Refusal> {
         loop {
             let why = match self.world.unsafe_recover(node, request) {
-                Ok(output) => return Ok(output),
+                Ok(output) => {
+                    let children = output.lines().filter(|line| line.contains(" is being split off"));
+                    let children = children.flat_map(|line| numbers_after(line, "range "));
+                    self.unborn_ranges.extend(children.map(|id| RangeId(id as u32)));
+                    return Ok(output);
+                }
                 Err(why) => why,
             };
             let is_unknown = |name: &String| {

@@ -7,6 +7,7 @@ use crate::run::disasters::witness::witness;
 use crate::workload::disasters::{GROUP, group_ids};
 use crate::workload::statements::execute;
 use cluster::catalog::RangeRow;
+use std::mem::take;
 use std::sync::Arc;
 use storage::ids::RangeId;
 
@@ -15,8 +16,10 @@ impl Operator<'_> {
     /// a member has a replica, so that the loss of these can't hide a failed recovery.
     pub fn give_up_lost_ranges(&mut self) -> Done {
         let catalog = self.catalog();
-        for range in std::mem::take(&mut self.confirmed_ranges) {
-            if let Some(row) = catalog.range(range) {
+        let (confirmed, unborn) = (take(&mut self.confirmed_ranges), take(&mut self.unborn_ranges));
+        for row in catalog.ranges() {
+            let parent = row.ancestors.last().filter(|_| unborn.contains(&row.id));
+            if confirmed.contains(&row.id) || parent.is_some_and(|parent| confirmed.contains(parent)) {
                 self.accept_loss_of(row);
             }
         }
