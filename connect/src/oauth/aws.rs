@@ -4,10 +4,14 @@ use super::{REQUEST_TIMEOUT, TokenError, fetch};
 use jiff::{SignedDuration, Timestamp};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider};
 use object_store::client::{HttpClient, HttpConnector};
-use object_store::{ClientOptions, RetryConfig};
+use object_store::{ClientOptions, RetryConfig, RetryError};
+use reqwest::StatusCode;
 use serde::Deserialize;
 use std::env::{home_dir, var};
 use std::error::Error;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tessaridb_registry::http_client;
 use tokio::sync::OnceCell;
@@ -31,6 +35,7 @@ pub(super) struct Credentials {
 #[derive(Default)]
 pub(super) struct CredentialChain {
     role: OnceCell<AwsCredentialProvider>,
+    has_had_role: AtomicBool,
 }
 
 impl CredentialChain {
@@ -66,8 +71,25 @@ impl CredentialChain {
             .get_or_try_init(async || role_provider(region))
             .await
             .map_err(|e| refused(&*e))?;
+        // Silence is an outage only where the service is known to exist. Most machines have no metadata service.
+        let must_respond = has_web_identity() || self.has_had_role.load(Relaxed);
+        let failed = |e: &dyn Error, is_outage: bool| {
+            if is_outage {
+                TokenError::Unavailable(format!("the credentials of the AWS role: {e}"))
+            } else {
+                refused(e)
+            }
+        };
         let role = tokio::time::timeout(ROLE_TIMEOUT, provider.get_credential()).await;
-        let role = role.map_err(|e| refused(&e))?.map_err(|e| refused(&e))?;
+        let role = role.map_err(|e| failed(&e, must_respond))?.map_err(|e| {
+            let request = e.source().and_then(|cause| cause.downcast_ref::<RetryError>());
+            let is_outage = request.is_some_and(|request| match request.status() {
+                Some(status) => status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS,
+                None => must_respond,
+            });
+            failed(&e, is_outage)
+        })?;
+        self.has_had_role.store(true, Relaxed);
         Ok(Credentials {
             access_key_id: role.key_id.clone(),
             secret_access_key: role.secret_key.clone(),
@@ -77,22 +99,35 @@ impl CredentialChain {
     }
 }
 
-/// Whether the AWS CLI may have a profile to use.
+/// Whether the AWS CLI may have a profile to use. A file that only sets a region or a format has no identity.
 fn has_profile() -> bool {
-    let variables = [
-        "AWS_PROFILE",
-        "AWS_DEFAULT_PROFILE",
-        "AWS_CONFIG_FILE",
-        "AWS_SHARED_CREDENTIALS_FILE",
+    let given = |name: &str| var(name).ok().filter(|value| !value.is_empty());
+    let has_identity = |(variable, name): (&str, &str)| {
+        let usual = || Some(home_dir()?.join(".aws").join(name));
+        let path = given(variable).map(PathBuf::from).or_else(usual);
+        path.is_some_and(|path| match std::fs::read_to_string(path) {
+            Ok(text) => {
+                let mut settings = text.lines().filter_map(|line| line.split_once('='));
+                settings.any(|(key, _)| !matches!(key.trim(), "region" | "output"))
+            }
+            Err(e) => e.kind() != ErrorKind::NotFound,
+        })
+    };
+    let files = [
+        ("AWS_CONFIG_FILE", "config"),
+        ("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
     ];
-    let exists = |file| home_dir().is_some_and(|home| home.join(".aws").join(file).exists());
-    variables.iter().any(|name| var(name).is_ok()) || exists("config") || exists("credentials")
+    given("AWS_PROFILE").or_else(|| given("AWS_DEFAULT_PROFILE")).is_some() || files.into_iter().any(has_identity)
+}
+
+fn has_web_identity() -> bool {
+    var("AWS_WEB_IDENTITY_TOKEN_FILE").is_ok() && var("AWS_ROLE_ARN").is_ok()
 }
 
 /// The provider for the role of a web identity, or else for that of the EC2 instance.
 fn role_provider(region: &str) -> Result<AwsCredentialProvider, Box<dyn Error + Send + Sync>> {
     let mut builder = AmazonS3Builder::from_env().with_bucket_name("unused");
-    let client = if var("AWS_WEB_IDENTITY_TOKEN_FILE").is_ok() && var("AWS_ROLE_ARN").is_ok() {
+    let client = if has_web_identity() {
         let url = var("AWS_ENDPOINT_URL_STS").unwrap_or_else(|_| format!("https://sts.{region}.amazonaws.com"));
         builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, &url);
         http_client::build(&url.parse()?, None, "AWS STS", 0)?

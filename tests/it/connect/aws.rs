@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use tokio::runtime::Runtime;
 
 const WEB_TOKEN: &str = "token-of-the-pod";
@@ -68,6 +69,8 @@ struct Aws {
     url: String,
     /// The paths of the requests.
     requests: Arc<Mutex<Vec<String>>>,
+    /// How many of the next requests fail with 503.
+    outage: Arc<AtomicUsize>,
     _runtime: Runtime,
 }
 
@@ -77,15 +80,20 @@ impl Aws {
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let requests = Arc::<Mutex<Vec<String>>>::default();
-        let seen = requests.clone();
+        let outage = Arc::<AtomicUsize>::default();
+        let (seen, failing) = (requests.clone(), outage.clone());
         let app = Router::new().fallback(move |uri: Uri, headers: HeaderMap| {
             seen.lock().push(uri.path().to_owned());
-            std::future::ready(respond(&uri, &headers))
+            std::future::ready(match failing.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)) {
+                Ok(_) => Err(StatusCode::SERVICE_UNAVAILABLE),
+                Err(_) => respond(&uri, &headers),
+            })
         });
         runtime.spawn(axum::serve(listener, app).into_future());
         Self {
             url,
             requests,
+            outage,
             _runtime: runtime,
         }
     }
@@ -131,6 +139,11 @@ fn the_first_source_of_aws_credentials_signs_the_token() {
         ("", "HTTP_PROXY=http://127.0.0.1:1", "instance"),
         // Version 1 of the program can't export credentials.
         (&program("exit 2"), "", "instance"),
+        (
+            "mkdir .aws; printf '[default]\\nregion = eu-west-1\\n' >.aws/config",
+            "AWS_PROFILE=",
+            "instance",
+        ),
     ] {
         let broker = TcpListener::bind("127.0.0.1:0").unwrap();
         broker.set_nonblocking(true).unwrap();
@@ -143,6 +156,21 @@ fn the_first_source_of_aws_credentials_signs_the_token() {
 }
 
 #[test]
+fn an_outage_of_aws_is_no_refusal() {
+    for (variables, expected) in [(WEB_IDENTITY, "web"), ("", "instance")] {
+        let aws = Aws::start();
+        aws.outage.store(1, SeqCst);
+        let broker = TcpListener::bind("127.0.0.1:0").unwrap();
+        broker.set_nonblocking(true).unwrap();
+        let file = aws.connector(&broker, "", variables);
+        let _running = file.start("check", &[]);
+        assert_eq!(until_some(expected, || signer(broker.accept().ok()?.0)), expected);
+        let log = std::fs::read_to_string(file.dir.path().join("log")).unwrap();
+        assert!(log.contains("503") && !log.contains("no AWS credentials"), "{log}");
+    }
+}
+
+#[test]
 fn aws_credentials_that_fail_do_not_give_way_to_the_instance_role() {
     let aws = Aws::start();
     let broker = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -150,7 +178,11 @@ fn aws_credentials_that_fail_do_not_give_way_to_the_instance_role() {
     let refused = format!("{WEB_IDENTITY} AWS_ENDPOINT_URL_STS={}/refuses", aws.url);
     for (before, variables, expected) in [
         (&*expired, "AWS_PROFILE=billing", "the SSO session has expired"),
-        ("mkdir .aws; : >.aws/credentials", "", "needs the AWS CLI"),
+        (
+            "mkdir .aws; echo aws_access_key_id = a >.aws/credentials",
+            "",
+            "needs the AWS CLI",
+        ),
         ("", &refused, "403"),
         ("", "AWS_EC2_METADATA_DISABLED=true", "no AWS credentials"),
         (
