@@ -24,9 +24,9 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-          # Debian's versions of these are too old.
+          # Debian's versions of these are too old. That GCC can't see Debian's OpenSSL.
           environment-name: tools
-          create-args: python=3.14 openjdk=25 maven=3.10 go=1.27 nodejs=26 gcc=16 gxx=16 openssl pkg-config
+          create-args: python=3.14 openjdk=25 maven=3.10 go=1.27 nodejs=26 gcc=16 gxx=16 openssl=3 pkg-config
       - run: echo "$MAMBA_ROOT_PREFIX/envs/tools/bin" >>"$GITHUB_PATH"
       - if: github.event_name != 'schedule'
         run: .ci/run

@@ -8,7 +8,7 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::{env, fs};
 
-/// Each patch, and the file that it changes.
+/// Each patch, and the file that it changes. No two may change the same file.
 const PATCHES: [(&str, &str); 4] = [
     ("batch-by-batch", "rdkafka_msgset_reader.c"),
     ("failover-deadlock", "rdkafka_offset.c"),
@@ -18,6 +18,9 @@ const PATCHES: [(&str, &str); 4] = [
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=patches");
+    if fs::read_dir("patches")?.count() != PATCHES.len() {
+        return Err("PATCHES in build.rs must list each file of patches/".into());
+    }
     let root = env::var_os("DEP_RDKAFKA_ROOT").ok_or("the connector needs the librdkafka that rdkafka-sys builds")?;
     let root = PathBuf::from(root);
     let config = fs::read_to_string(root.join("Makefile.config"))?;

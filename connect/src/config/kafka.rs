@@ -218,6 +218,12 @@ impl KafkaProperties {
         config
             .set("client.id", "tessaridb-connect")
             .set("topic.metadata.refresh.interval.ms", "30000");
+        // An OpenSSL that is not the system's, such as conda's, does not know where the system keeps its CAs. Unless an
+        // environment variable gives the location, tell librdkafka to search the usual paths.
+        let is_named = |variable| std::env::var_os(variable).is_some();
+        if !is_named("SSL_CERT_FILE") && !is_named("SSL_CERT_DIR") {
+            config.set("ssl.ca.location", "probe");
+        }
         let foreign: &[&str] = match purpose {
             Purpose::Consume => {
                 config
