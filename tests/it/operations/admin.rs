@@ -1,6 +1,7 @@
 //! `tessaridb topic` and `tessaridb group`, the same deletions in the console, and errors that name a way forward.
 
 mod addresses;
+mod cost;
 mod hints;
 mod output;
 
