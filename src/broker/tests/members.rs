@@ -29,6 +29,7 @@ struct Member {
     host: RangeHost,
     range: Range,
     logs: Arc<Logs>,
+    meta: Arc<MetaStore>,
     files: MemoryFs,
     _serving: Serving,
 }
@@ -70,7 +71,7 @@ async fn member(id: u128, files: MemoryFs, how: Start, addresses: &Addresses, st
             store_version: Arc::new(|| storage::version::SUPPORTED_STORE_VERSION),
             transfer_step_bytes: 1 << 20,
             logs: logs.clone(),
-            meta,
+            meta: meta.clone(),
             wakeups: Arc::default(),
             metrics: Arc::default(),
             stop: CancellationToken::new(),
@@ -89,6 +90,7 @@ async fn member(id: u128, files: MemoryFs, how: Start, addresses: &Addresses, st
         host,
         range,
         logs,
+        meta,
         files,
         _serving,
     }
@@ -102,6 +104,7 @@ impl Member {
     async fn stop(self) -> MemoryFs {
         self.host.shutdown().await;
         self.logs.close();
+        self.meta.close();
         self.files
     }
 }

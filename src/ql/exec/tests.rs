@@ -181,6 +181,7 @@ impl Store {
         self.broker.stop();
         self.host.shutdown().await;
         self.logs.close();
+        self.meta.close();
         self.files.clone()
     }
 
