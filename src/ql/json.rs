@@ -6,7 +6,8 @@
 
 use super::lexer::decode_hex;
 use super::value::{Object, Value, duration_text, parse_duration, parse_rfc3339, rfc3339};
-use bytes::{BufMut, Bytes};
+use bytes::BufMut;
+use data_encoding::HEXLOWER;
 use serde::ser::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ impl Serialize for Value {
             Self::Float(number) => serializer.serialize_f64(*number),
             Self::Decimal(number) => serializer.collect_str(number),
             Self::String(text) => serializer.serialize_str(text),
-            Self::Bytes(bytes) => serializer.collect_str(&format_args!("{bytes:x}")),
+            Self::Bytes(bytes) => serializer.collect_str(&HEXLOWER.encode_display(bytes)),
             Self::Duration(duration) => serializer.serialize_str(&duration_text(*duration)),
             Self::Datetime(instant) => serializer.serialize_str(&rfc3339(*instant)),
             Self::Uuid(id) => serializer.collect_str(id),
@@ -41,6 +42,9 @@ pub(crate) fn escape_bytes(text: impl AsRef<[u8]>) -> usize {
         c if c.is_control() => 6 - c.len_utf8(),
         _ => 0,
     };
+    if str::from_utf8(text.as_ref()).is_ok_and(|text| !terminal::contains(text, |c| added(c) > 0)) {
+        return 0;
+    }
     let chunks = text.as_ref().utf8_chunks();
     chunks.flat_map(|chunk| chunk.valid().chars()).map(added).sum()
 }
@@ -132,7 +136,7 @@ const BYTE_NAMES: &str = "byte_names";
 
 /// The field name for a byte string that is not text: `0x` and lowercase hex.
 pub fn byte_name(name: &[u8]) -> String {
-    format!("0x{:x}", Bytes::copy_from_slice(name))
+    format!("0x{}", HEXLOWER.encode_display(name))
 }
 
 /// Says which top-level fields of a stored message hold byte strings, and which have a byte string as their name. In

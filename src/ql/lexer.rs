@@ -241,12 +241,7 @@ impl<'s> Lexer<'s> {
 
 /// Decodes an even number of hexadecimal digits.
 pub(super) fn decode_hex(digits: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    let (pairs, rest) = digits.as_bytes().as_chunks::<2>();
-    let bytes = pairs
-        .iter()
-        .map(|[high, low]| Some((digit(*high)? << 4) | digit(*low)?));
-    bytes.collect::<Option<_>>().filter(|_| rest.is_empty())
+    data_encoding::HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()
 }
 
 /// Truncates the text to at most `limit` bytes, for use in error messages.

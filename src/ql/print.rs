@@ -2,6 +2,7 @@
 
 use super::value::{Object, Value, duration_text, rfc3339};
 use cluster::catalog::identifier::{Quoted, is_word};
+use data_encoding::HEXLOWER;
 use std::fmt::{self, Display, Formatter, Write};
 
 impl Display for Value {
@@ -15,7 +16,7 @@ impl Display for Value {
             Self::Float(number) => write!(f, "{number:?}"),
             Self::Decimal(number) => write!(f, "dec {number}"),
             Self::String(text) => write!(f, "{}", Quoted(text)),
-            Self::Bytes(bytes) => write!(f, "0x{bytes:x}"),
+            Self::Bytes(bytes) => write!(f, "0x{}", HEXLOWER.encode_display(bytes)),
             Self::Duration(duration) => f.write_str(&duration_text(*duration)),
             Self::Datetime(instant) => write!(f, "datetime '{}'", rfc3339(*instant)),
             Self::Uuid(id) => write!(f, "uuid '{id}'"),

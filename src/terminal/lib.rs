@@ -44,8 +44,15 @@ fn is_harmful(c: char) -> bool {
     reorders || c.is_control()
 }
 
+/// Like `text.contains(matches)`, but many times as fast for ASCII text without a match.
+pub fn contains(text: &str, matches: impl Fn(char) -> bool) -> bool {
+    let may_match = |byte: u8| !byte.is_ascii() | matches(char::from(byte & 0x7f));
+    // Unlike `any`, a fold has no early exit, so the compiler checks many bytes with one instruction.
+    text.bytes().fold(false, |found, byte| found | may_match(byte)) && text.contains(matches)
+}
+
 fn escape_if(text: &str, needs_escape: impl Fn(char) -> bool) -> Cow<'_, str> {
-    if !text.contains(&needs_escape) {
+    if !contains(text, &needs_escape) {
         return Cow::Borrowed(text);
     }
     let mut out = String::with_capacity(text.len() + 16);
@@ -60,13 +67,17 @@ fn escape_if(text: &str, needs_escape: impl Fn(char) -> bool) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
+/// Like [`String::from_utf8_lossy`], which checks valid text much more slowly.
+fn text(bytes: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
+}
+
 /// A writer that applies [`escape_lines`]. Each write must hold whole characters: invalid UTF-8 becomes U+FFFD.
 pub struct Escaping<W>(pub W);
 
 impl<W: Write> Write for Escaping<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(bytes);
-        self.0.write_all(escape_lines(&text).as_bytes())?;
+        self.0.write_all(escape_lines(&text(bytes)).as_bytes())?;
         Ok(bytes.len())
     }
 

@@ -5,7 +5,7 @@ use super::client::{Repeat, StatementClient, malformed};
 use super::consumer::ConsumeError;
 use super::output::Field;
 use crate::remote::AttemptError;
-use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use ql::ast::TopicName;
 use record::RecordView;
 use serde::{Deserialize, Serialize};
@@ -95,12 +95,11 @@ impl Lines {
         if schema.is_none() && !matches!(data, [0 | 1, _, _, _, _, ..]) {
             return false;
         }
-        let hex = |bytes: &[u8]| format!("{:x}", Bytes::copy_from_slice(bytes));
         self.gap_bytes += MIN_GAP_BYTES.max(data.len() + schema.map_or(0, <[u8]>::len));
         self.request.parts.push(Gap {
             is_key: field == Field::Key,
-            bytes: hex(data),
-            schema_header: schema.map(hex),
+            bytes: HEXLOWER.encode(data),
+            schema_header: schema.map(|id| HEXLOWER.encode(id)),
             place: format!("the {name} at offset {} of partition {partition}", record.offset),
             line_start: self.line_start,
             at: self.text.len(),

@@ -142,7 +142,7 @@ fn write_data(out: &mut impl Write, data: Option<&[u8]>) -> io::Result<()> {
     // An escaped control character takes six bytes.
     let is_binary = |c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r');
     match str::from_utf8(bytes) {
-        Ok(text) if !text.contains(is_binary) => Ok(serde_json::to_writer(Escaping(out), text)?),
+        Ok(text) if !terminal::contains(text, is_binary) => Ok(serde_json::to_writer(Escaping(out), text)?),
         _ => write!(out, r#"{{"base64":"{}"}}"#, Base64Display::new(bytes, &STANDARD)),
     }
 }
