@@ -12,6 +12,7 @@ use super::{AcquireLimits, Acquired, FoundRecords, QueueError, QueuePartition, Q
 use crate::StoredBatch;
 use crate::follower_reads::MAX_LAG;
 use futures::future::{BoxFuture, join_all};
+use partition_log::DiskAccess;
 use storage::ids::{NodeId, PartitionId};
 use storage::threads;
 use tokio::time::{Instant, timeout_at};
@@ -115,7 +116,7 @@ impl Queues {
         limits.bytes = max_bytes.try_into().ok()?;
         let read = threads::blocking(move || {
             let has_ids = false;
-            let mut selection = Selection::new(log, limits, has_ids);
+            let mut selection = Selection::new(log, limits, has_ids, DiskAccess::Wait);
             spans.into_iter().for_each(|span| selection.take(span));
             selection.finish()
         });

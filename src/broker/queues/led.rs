@@ -14,7 +14,7 @@ use crate::command::{LAPSED_VERSION, RangeCommand, encode_account};
 use crate::entry_ids::EntryId;
 use crate::ranges::{LocalRange, Ranges};
 use cluster::catalog::{Charges, QueueKind};
-use partition_log::PartitionLog;
+use partition_log::{DiskAccess, PartitionLog};
 use prost::Message;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -210,23 +210,30 @@ impl LedWindow {
         }
     }
 
-    /// Reads the records in the offset spans of `query`, on a blocking thread. The callback `more` then runs on that
-    /// thread, and may select further records.
+    /// Reads the records in the offset spans of `query`. The callback `more` may then select further records. It can
+    /// run twice, and on a blocking thread.
     pub async fn read(
         &self,
         query: ReadRequest,
-        more: impl FnOnce(&mut Selection) + Send + 'static,
+        more: impl Fn(&mut Selection) + Send + 'static,
     ) -> QueueResult<FoundRecords> {
         let mut response = FoundRecords::default();
         if let Some(log) = self.log() {
             let has_ids = self.command.worker.session.is_none();
-            let read = threads::blocking(move || {
-                let mut selection = Selection::new(log, query.limits, has_ids);
-                query.spans.into_iter().for_each(|span| selection.take(span));
+            let select = move |disk| {
+                let mut selection = Selection::new(log.clone(), query.limits, has_ids, disk);
+                query.spans.iter().for_each(|span| selection.take(*span));
                 more(&mut selection);
                 selection.finish()
-            });
-            response = read.await.map_err(|_| QueueError::Unreadable)??;
+            };
+            // A small read from memory takes less time than a change of threads.
+            response = match select(DiskAccess::Avoid) {
+                Ok(found) => found,
+                Err(_) => {
+                    let read = threads::blocking(move || select(DiskAccess::Wait));
+                    read.await.map_err(|_| QueueError::Unreadable)??
+                }
+            };
         }
         self.check_leadership().map(|()| response)
     }

@@ -2,16 +2,23 @@
 
 use super::{AcquireLimits, FoundRecords, MAX_RECORDS, OffsetRun, QueueError, QueueResult, Records, Span};
 use crate::StoredBatch;
-use crate::entry_ids::{EntryId, first_from, successor, with_times};
-use partition_log::{Offset, PartitionLog, ReadError};
+use crate::entry_ids::{EntryId, first_from, first_from_cache, successor, with_times};
+use crate::reads::queries::MAX_INLINE_BYTES;
+use partition_log::{DiskAccess, Offset, PartitionLog, ReadError, ReadLimit};
 use record::{BatchHeader, BatchLimits, RecordReader, split_batches};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Selects records in one ascending pass over a log. All methods may block on the disk.
+/// The most reads of a selection with [`DiskAccess::Avoid`].
+const MAX_INLINE_READS: usize = 4;
+
+/// Selects records in one ascending pass over a log.
 pub(super) struct Selection {
     log: Arc<PartitionLog>,
+    /// With [`DiskAccess::Avoid`], the selection fails if it needs the disk, or more than a few small reads.
+    disk: DiskAccess,
+    reads: usize,
     /// How many more records and bytes the selection may take.
     pub limits: AcquireLimits,
     /// Whether to note the time part of each selected record's Redis id. That time can differ between batches, so the
@@ -30,9 +37,11 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub fn new(log: Arc<PartitionLog>, limits: AcquireLimits, has_ids: bool) -> Self {
+    pub fn new(log: Arc<PartitionLog>, limits: AcquireLimits, has_ids: bool, disk: DiskAccess) -> Self {
         Self {
             log,
+            disk,
+            reads: 0,
             limits,
             has_ids,
             ahead: VecDeque::new(),
@@ -91,7 +100,11 @@ impl Selection {
         // Read the log end before searching for `id`, and select only up to that end. Records appended after the search
         // may also have ids below `id`, and must not be selected.
         let log_end = self.log.log_end().0;
-        let Ok(Offset(end)) = first_from(&self.log, successor(id)) else {
+        let first = match self.disk {
+            DiskAccess::Avoid => first_from_cache(&self.log, successor(id)),
+            _ => first_from(&self.log, successor(id)).ok(),
+        };
+        let Some(Offset(end)) = first else {
             self.error = Some(QueueError::Unreadable);
             return;
         };
@@ -106,10 +119,10 @@ impl Selection {
         self.take(Span::new(start.max(end)..log_end));
     }
 
-    /// Returns the selected records. An error is returned only if nothing was selected before it occurred.
+    /// Returns the selected records. A selection that may use the disk fails only if it has selected nothing.
     pub fn finish(self) -> QueueResult<FoundRecords> {
         match self.error {
-            Some(error) if self.runs.is_empty() => Err(error),
+            Some(error) if self.runs.is_empty() || self.disk == DiskAccess::Avoid => Err(error),
             _ => Ok(FoundRecords {
                 records: self.records,
                 runs: self.runs,
@@ -148,7 +161,10 @@ impl Selection {
                 }
                 Some(_) => {}
                 None if self.read_to > start => return run(self.read_to, true),
-                None => (self.ahead, self.read_to) = self.log.between_rewrites(|| self.read(wanted.clone()))?,
+                None => {
+                    self.reads += 1;
+                    (self.ahead, self.read_to) = self.log.between_rewrites(|| self.read(wanted.clone()))?;
+                }
             }
         }
     }
@@ -159,11 +175,13 @@ impl Selection {
         let (log_start, log_end) = self.log.bounds();
         let record_bytes = self.log.size() as i64 / (log_end - log_start).max(1) + 1;
         let bytes = record_bytes * self.limits.records.min(wanted.end - wanted.start);
-        let slice = match self
-            .log
-            .read(Offset(wanted.start), bytes.min(self.limits.bytes).max(1) as usize)
-        {
-            Ok(slice) if slice.next.0 > wanted.start => slice,
+        let bytes = bytes.min(self.limits.bytes).max(1) as usize;
+        if self.disk == DiskAccess::Avoid && (bytes > MAX_INLINE_BYTES || self.reads > MAX_INLINE_READS) {
+            return Err(QueueError::Unreadable);
+        }
+        let limit = ReadLimit::at_least_one(bytes);
+        let slice = match self.log.read_within(Offset(wanted.start), limit, self.disk) {
+            Ok(Some(slice)) if slice.next.0 > wanted.start => slice,
             Err(ReadError::OutOfRange { log_start, .. }) if log_start.0 > wanted.start => {
                 return Ok((VecDeque::new(), log_start.0));
             }
@@ -186,6 +204,9 @@ impl Selection {
         if i64::from(header.record_count) == header.offset_count() {
             self.present
                 .push(header.base_offset.0..header.base_offset.0 + header.offset_count());
+        } else if self.disk == DiskAccess::Avoid {
+            // Finding the gaps may take a long decompression.
+            return Err(QueueError::Unreadable);
         } else {
             let mut records = RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
             while let Some(Offset(offset)) = records.next_head()?.map(|record| record.offset) {

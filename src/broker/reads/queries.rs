@@ -15,7 +15,7 @@ use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId};
 
 /// The largest read of batches that is tried without a blocking thread.
-const MAX_INLINE_BYTES: usize = 64 << 10;
+pub(crate) const MAX_INLINE_BYTES: usize = 64 << 10;
 
 /// Reads offsets and batches, whichever member leads their partitions. Cheap to clone.
 #[derive(Clone)]
