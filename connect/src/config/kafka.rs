@@ -228,7 +228,8 @@ impl KafkaProperties {
             Purpose::Consume => {
                 config
                     .set("check.crcs", "true")
-                    .set("fetch.queue.backoff.ms", "20")
+                    // One fetch can fill a partition's queue. So this pause limits the rate of the partition.
+                    .set("fetch.queue.backoff.ms", "4")
                     // A partition whose queue is full is left out of the next fetch. If the other partitions are idle,
                     // that fetch takes this long, and the busy partition gets nothing meanwhile.
                     .set("fetch.wait.max.ms", "50")
