@@ -196,7 +196,7 @@ pub fn restore_store(program: &Path, http: u16) -> Result<f64> {
     let start = Instant::now();
     let mut response = script(program, http, "RESTORE STORE")?;
     while response.contains("'running'") {
-        sleep(SAMPLE);
+        sleep(Duration::from_millis(20));
         response = script(program, http, "INFO FOR BACKUP")?;
     }
     ensure!(

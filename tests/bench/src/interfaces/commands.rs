@@ -15,14 +15,16 @@ pub(super) const ROWS: &[Row] = &[
     Row::new("produce", "record", "kcat", produce),
     Row::new("consume", "record", "kcat", consume),
     Row::new("consume-json", "record", "kcat -J", |side| {
-        print_json(side, |topic| {
+        print_json(side, |topic, _| {
             ["consume", topic, "--from-beginning", "--until-end"]
                 .map(String::from)
                 .to_vec()
         })
     }),
     Row::new("export", "record", "kcat -J", |side| {
-        print_json(side, |topic| vec![format!("--execute=READ FROM {topic}")])
+        print_json(side, |topic, records| {
+            vec![format!("--execute=READ FROM {topic} LIMIT {records}")]
+        })
     }),
 ];
 
@@ -120,12 +122,12 @@ fn consume(mut side: Side) -> Result<Trial> {
     }))
 }
 
-/// `command` returns the arguments that print a topic.
-fn print_json(mut side: Side, command: fn(&str) -> Vec<String>) -> Result<Trial> {
+/// `command` returns the arguments that print a topic with so many records.
+fn print_json(mut side: Side, command: fn(&str, u64) -> Vec<String>) -> Result<Trial> {
     let lines = Lines::write(&mut side, 150_000, 15_000)?;
     let topic = filled(&side, &lines)?;
     let theirs = format!("{} -J", kcat_consume(&topic, lines.records));
-    let command = command(&topic.name);
+    let command = command(&topic.name, lines.records);
     Ok(Trial::new(topic.pids(), move || {
         let ours = Vec::from_iter(command.iter().map(String::as_str).chain(["--format=json"]));
         let sample = time(&side, &topic, &lines, &theirs, &ours)?;
