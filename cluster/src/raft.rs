@@ -25,6 +25,7 @@ mod heartbeats;
 mod host;
 mod leadership;
 mod net;
+mod pace;
 mod prefetch;
 mod proposer;
 mod range;

@@ -4,6 +4,7 @@ use super::checkpoint::{self, NodeLog, ReplicaState};
 use super::election_reasons::{ElectionReason, ElectionWatch};
 use super::headroom::Headroom;
 use super::net::{FetchThrottle, Fetcher, HeartbeatStreams, Network};
+use super::pace::Pace;
 use super::proposer::Proposer;
 use super::state_machine::{StateMachine, decode_marker};
 use super::store::{LogStore, durable};
@@ -21,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io;
 use std::path::Path;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage::clock::next_tick;
@@ -101,6 +102,7 @@ pub(super) struct Inner {
     /// The tasks that are starting ranges. A shutdown waits for them, because no range may write after the shutdown.
     starting: TaskTracker,
     fatal: watch::Sender<Option<Arc<str>>>,
+    short_of_cores: Arc<AtomicBool>,
     running: Mutex<BTreeMap<RangeId, Running>>,
     liveness: Liveness,
     pub write_timers: Mutex<Vec<Arc<WriteTimer>>>,
@@ -186,6 +188,7 @@ impl RangeHost {
                     too_long: Notify::new(),
                 }),
                 fatal,
+                short_of_cores: Arc::default(),
                 running: Mutex::default(),
                 write_timers: Mutex::default(),
                 term_before_recovery: OnceLock::new(),
@@ -362,6 +365,7 @@ impl RangeHost {
             range: id,
             raft: raft.clone(),
             merger,
+            pace: Arc::new(Pace::new(self.short_of_cores())),
         };
         let (queue, queued) = mpsc::unbounded_channel();
         let range = Range::new(
@@ -472,6 +476,11 @@ impl RangeHost {
 
     pub fn wal(&self) -> Arc<Wal> {
         self.inner.log.wal.clone()
+    }
+
+    /// Set this while the node lacks CPU time. More small appends then share a Raft entry.
+    pub fn short_of_cores(&self) -> Arc<AtomicBool> {
+        self.inner.short_of_cores.clone()
     }
 
     /// Watches for the fatal error that ends this node's writes: a failed sync, or a panic of a state machine.

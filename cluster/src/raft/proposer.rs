@@ -2,11 +2,12 @@
 //!
 //! Raft and apply cost far more for an entry than for a further batch in it. A range without commands in flight
 //! proposes at once. Otherwise the command joins a queue, which one task empties. Before that task proposes small
-//! appends, it lets the write-ahead log finish its current write, which they could not join anyway. It never waits for
-//! a follower.
+//! appends, it lets the write-ahead log finish its current write, which they could not join anyway. While the node is
+//! short of cores, it also [waits for further appends](super::pace).
 //!
 //! The queue needs no bound of its own, because each command holds its share of the range's bytes in flight.
 
+use super::pace::{InFlight, Pace};
 use super::range::{Applied, ProposeError};
 use super::{Raft, Types};
 use crate::lease::Origin;
@@ -38,6 +39,8 @@ pub(super) struct Reply {
     pub to: oneshot::Sender<Result<Applied, ProposeError>>,
     pub _bytes: OwnedSemaphorePermit,
     pub _permit: Option<WritePermit>,
+    /// Present if the command is a small append.
+    pub in_flight: Option<InFlight>,
 }
 
 impl Reply {
@@ -61,6 +64,7 @@ pub(super) struct Proposer {
     pub range: RangeId,
     pub raft: Raft,
     pub merger: Option<Arc<dyn CommandMerger>>,
+    pub pace: Arc<Pace>,
 }
 
 impl Proposer {
@@ -74,6 +78,8 @@ impl Proposer {
             if may_merge {
                 // Let the connections whose requests have already arrived submit them.
                 tokio::task::yield_now().await;
+                let max_bytes = scheduler.small_bytes();
+                self.pace.gather(&mut queue, &mut waiting, max_bytes).await;
                 wal.wait_for_small_write().await;
                 waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()));
             }
@@ -117,8 +123,10 @@ impl Proposer {
         let Some(command) = command else { return };
         let range = self.range;
         let node = *self.raft.node_id();
+        let pace = self.pace.clone();
         let callback = move |result: ClientWriteResult<Types>| match result {
             Ok(written) => {
+                pace.note_result();
                 let index = LogIndex(written.log_id.index);
                 let responses: SmallVec<Bytes, 1> = match merger {
                     Some(merger) => merger.split(written.data).into(),

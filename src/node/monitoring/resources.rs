@@ -14,6 +14,7 @@ use ql::exec::{CpuLoad, DiskLoad, LinkLoad, LoadReport, Reports};
 use std::collections::VecDeque;
 use std::future::ready;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use storage::threads;
@@ -27,13 +28,16 @@ const LATE: Duration = Duration::from_millis(20);
 const TICKS_PER_SAMPLE: u64 = 12;
 /// A report covers the intervals between this many samples.
 const SAMPLES: usize = 6;
+/// With fewer syncs than this between two wake-ups, the node writes too little to check for a shortage of cores.
+const BUSY_SYNCS: u64 = 16;
 
 /// Starts to measure, and serves the result as a report. The thread ends when `reports` is dropped.
 pub(crate) fn start(store: &LocalStore, reports: &Reports) -> io::Result<()> {
     let latest = Arc::new(Mutex::new(LoadReport::default()));
     let weak = Arc::downgrade(&latest);
     let times = store.host.wal().times();
-    threads::spawn("resource-meter", move || measure(&times, &weak))?;
+    let short_of_cores = store.host.short_of_cores();
+    threads::spawn("resource-meter", move || measure(&times, &weak, &short_of_cores))?;
     let peers = store.links.as_ref().map(|links| links.store.peers.clone());
     let catalog = store.broker.catalog().clone();
     reports.register(LoadReport::KIND, move |(): ()| {
@@ -57,7 +61,8 @@ fn links(peers: &Peers, catalog: &Catalog) -> Vec<LinkLoad> {
     links.collect()
 }
 
-fn measure(times: &WalTimes, latest: &Weak<Mutex<LoadReport>>) {
+fn measure(times: &WalTimes, latest: &Weak<Mutex<LoadReport>>, short_of_cores: &AtomicBool) {
+    let mut cores = CoreWatch::default();
     let mut ticks = Ticks::default();
     let mut samples = VecDeque::from([ResourceSample::take(times, ticks)]);
     let mut due = Instant::now() + TICK;
@@ -69,12 +74,34 @@ fn measure(times: &WalTimes, latest: &Weak<Mutex<LoadReport>>) {
                 ticks.late += u64::from(delay > LATE);
                 due += TICK;
             }
+            short_of_cores.store(cores.is_short(times.syncs.count()), Relaxed);
         }
         samples.truncate(SAMPLES - 1);
         samples.push_front(ResourceSample::take(times, ticks));
         let Some(latest) = latest.upgrade() else { return };
         let report = samples[0].since(&samples[samples.len() - 1]);
         *latest.lock() = report;
+    }
+}
+
+/// Notices within a few wake-ups that a node with many writes lacks CPU time.
+#[derive(Default)]
+struct CoreWatch {
+    syncs: u64,
+    /// Present while the node writes much.
+    counters: Option<(Instant, KernelCounters)>,
+}
+
+impl CoreWatch {
+    /// Whether the node was short of cores since the last call. `syncs` is the total of the write-ahead log.
+    fn is_short(&mut self, syncs: u64) -> bool {
+        let is_busy = syncs - std::mem::replace(&mut self.syncs, syncs) >= BUSY_SYNCS;
+        let earlier = self.counters.take();
+        self.counters = is_busy.then(|| (Instant::now(), KernelCounters::read()));
+        let (Some((start, earlier)), Some((end, counters))) = (earlier, &self.counters) else {
+            return false;
+        };
+        counters.cpu_since(&earlier, (*end - start).as_secs_f64()).is_starved()
     }
 }
 

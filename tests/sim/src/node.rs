@@ -25,6 +25,7 @@ use partition_log::{LogConfig, Logs};
 use proto::MemberLoad;
 use ql::exec::{Engine, Settings};
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage::fs::MemoryFs;
@@ -152,6 +153,7 @@ impl Beginning {
         let config = KafkaConfig::new("simulated".into());
         let port = (self.launch != Launch::WithoutClusterFlags).then(|| self.port(config.port.tenures.clone()));
         let store = LocalStore::open(&data_dir, &self.settings(), port.as_ref(), &Default::default()).await?;
+        store.host.short_of_cores().store(self.plan.is_short_of_cores, Relaxed);
         let auth = Arc::new(Auth::new(store.broker.catalog().clone(), AuthConfig::default()));
         let groups = Coordinator::new(store.broker.clone(), GroupConfig::default());
         let serving = watch::Sender::new(false);

@@ -264,6 +264,8 @@ pub struct Plan {
     pub awaits_removals: bool,
     /// Whether it has exactly two faults of the fault model, at the same time.
     pub is_pair: bool,
+    /// Whether the members act as if they lacked CPU time, so that their Raft entries wait for further appends.
+    pub is_short_of_cores: bool,
     /// The member whose absence is the only fault.
     pub absent: Option<usize>,
     /// How clients reach the members.
@@ -314,6 +316,7 @@ impl Plan {
             has_racks: seed.is_multiple_of(3),
             awaits_removals: seed.is_multiple_of(8),
             is_pair: seed % 5 >= 3,
+            is_short_of_cores: seed % 11 < 4,
             links: links::LinkPattern::of(seed, nodes, r),
             absent: None,
             access: match r.random_range(0..3) {

@@ -44,6 +44,13 @@ pub(super) fn find(reports: &LoadReports) -> Vec<Bottleneck> {
     of_members.flatten().chain(links(reports)).collect()
 }
 
+impl CpuLoad {
+    /// Whether the member lacks CPU time, for any reason.
+    pub fn is_starved(&self) -> bool {
+        cpu("", self).is_some()
+    }
+}
+
 fn cpu(name: &str, load: &CpuLoad) -> Option<Bottleneck> {
     let CpuLoad {
         cores,
@@ -133,7 +140,7 @@ fn is_slow_link(from: &LoadReport, link: &LinkLoad, reports: &LoadReports) -> bo
     let waits: u64 = ends().map(wait).sum();
     if ends().any(|end| end.paused_percent >= PAUSED_PERCENT) {
         false
-    } else if ends().any(|end| cpu("", end).is_some()) {
+    } else if ends().any(CpuLoad::is_starved) {
         link.shortest_micros >= VERY_SLOW_ROUND_TRIP_MICROS + waits
     } else {
         link.shortest_micros >= SLOW_ROUND_TRIP_MICROS + waits
