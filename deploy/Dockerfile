@@ -1,4 +1,4 @@
-# A node, or a connector: docker build -f deploy/Dockerfile -t tessaridb:0.3.0 .
+# A node, or a connector: docker build -f deploy/Dockerfile -t tessaridb:0.4.0 .
 #
 # The images are of one version each. To pin their bytes, too, append @sha256:.. as `docker buildx imagetools inspect`
 # shows it.

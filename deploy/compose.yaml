@@ -12,7 +12,7 @@
 name: tessaridb
 
 x-image: &image
-  image: tessaridb:0.3.0
+  image: tessaridb:0.4.0
   # The service `certificates` builds it.
   pull_policy: never
 
