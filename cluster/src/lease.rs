@@ -23,6 +23,7 @@
 mod acquired;
 mod granted;
 mod origin;
+mod rhythm;
 mod tenure;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -31,6 +32,7 @@ pub use acquired::renew_tickets_until;
 pub(crate) use acquired::{Ticket, TicketRefusal};
 pub(crate) use granted::TicketState;
 pub use origin::Origin;
+pub(crate) use rhythm::PROMPT;
 pub use tenure::{Tenure, Tenures};
 
 use crate::liveness::{Evidence, ExpiredLeases, Liveness};

@@ -220,7 +220,8 @@ impl PartitionLog {
         let file = self.open_segment(view.id)?;
         let start = self.seek(view);
         let mut scanner = BatchScanner::new(&*file, start, view.end);
-        scanner.read_ahead_to(view.reach(start.0, limit.max_bytes.saturating_sub(slice.bytes)));
+        let reach = view.reach(start.0, limit.max_bytes.saturating_sub(slice.bytes));
+        scanner.read_ahead_to(reach);
         scanner.buffers = Some(&self.shared.buffers);
         scanner.queue = (disk == DiskAccess::Queue).then_some(&self.shared.disk);
         let mut added = 0;
@@ -243,6 +244,11 @@ impl PartitionLog {
             } else {
                 if added >= MAX_BATCHES && slice.bytes > 0 || !slice.admits(batch.size, limit) {
                     break Stop::Full;
+                }
+                // A first batch may extend beyond the bytes that `is_warm` has tested.
+                let is_untested = disk == DiskAccess::Avoid && batch.end() > reach;
+                if is_untested && !file.is_cached(batch.position, batch.end() - batch.position) {
+                    break Stop::Cold;
                 }
                 let earlier_pieces = slice.pieces.len();
                 if !self.try_add_batch(view, &file, &mut scanner, &batch, slice, DiskAccess::Avoid)? {

@@ -7,6 +7,7 @@
 use super::Tenure;
 use super::acquired::{AcquiredLease, Fence};
 use super::granted::{GrantedLeases, TicketState};
+use super::rhythm::Rhythm;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -33,6 +34,7 @@ struct OriginState {
     /// member, and a fence if this node gave up waiting for one of the changes. The next response to the client is
     /// delayed until that fence has passed.
     receivers: Mutex<Vec<(Arc<AcquiredLease>, Option<Fence>)>>,
+    rhythm: Mutex<Rhythm>,
 }
 
 enum RequestSource {
@@ -55,6 +57,7 @@ impl Origin {
             source,
             is_abandoned: AtomicBool::new(false),
             receivers: Mutex::default(),
+            rhythm: Mutex::default(),
         };
         Self {
             state: Some(Arc::new(state)),
@@ -95,6 +98,11 @@ impl Origin {
     /// Identifies the requester while this value lives. `None` for the node itself.
     pub(super) fn id(&self) -> Option<usize> {
         self.state.as_ref().map(|state| Arc::as_ptr(state).addr())
+    }
+
+    /// `None` unless this is a client connection of this node.
+    pub(crate) fn rhythm(&self) -> Option<&Mutex<Rhythm>> {
+        self.tenure().and(self.state.as_ref()).map(|state| &state.rhythm)
     }
 
     fn tenure(&self) -> Option<&Tenure> {

@@ -1,6 +1,7 @@
 //! The Raft settings that all ranges of a node share.
 
 use super::host::HostError;
+use super::linger::LingerConfig;
 use crate::timing::Timing;
 use openraft::{Config, SnapshotPolicy};
 use std::time::Duration;
@@ -33,6 +34,7 @@ pub struct HostConfig {
     /// The most bytes of commands that one range may have in flight, from their submission to their result. Default 64
     /// MiB.
     pub in_flight_bytes: usize,
+    pub linger: LingerConfig,
 }
 
 impl Default for HostConfig {
@@ -46,6 +48,10 @@ impl Default for HostConfig {
             keep_bytes: 256 << 20,
             fetch_rate: None,
             in_flight_bytes: 64 << 20,
+            linger: LingerConfig {
+                returns: 4,
+                regulars: 4,
+            },
         }
     }
 }

@@ -3,8 +3,8 @@
 use super::checkpoint::{self, NodeLog, ReplicaState};
 use super::election_reasons::{ElectionReason, ElectionWatch};
 use super::headroom::Headroom;
+use super::linger::Linger;
 use super::net::{FetchThrottle, Fetcher, HeartbeatStreams, Network};
-use super::pace::Pace;
 use super::proposer::Proposer;
 use super::state_machine::{StateMachine, decode_marker};
 use super::store::{LogStore, durable};
@@ -365,7 +365,7 @@ impl RangeHost {
             range: id,
             raft: raft.clone(),
             merger,
-            pace: Arc::new(Pace::new(self.short_of_cores())),
+            linger: Arc::new(Linger::new(inner.log.config.linger, self.short_of_cores())),
         };
         let (queue, queued) = mpsc::unbounded_channel();
         let range = Range::new(

@@ -3,11 +3,11 @@
 //! Raft and apply cost far more for an entry than for a further batch in it. A range without commands in flight
 //! proposes at once. Otherwise the command joins a queue, which one task empties. Before that task proposes small
 //! appends, it lets the write-ahead log finish its current write, which they could not join anyway. While the node is
-//! short of cores, it also [waits for further appends](super::pace).
+//! short of cores, it also [waits for further appends](super::linger).
 //!
 //! The queue needs no bound of its own, because each command holds its share of the range's bytes in flight.
 
-use super::pace::{InFlight, Pace};
+use super::linger::{InFlight, Linger};
 use super::range::{Applied, ProposeError};
 use super::{Raft, Types};
 use crate::lease::Origin;
@@ -39,7 +39,7 @@ pub(super) struct Reply {
     pub to: oneshot::Sender<Result<Applied, ProposeError>>,
     pub _bytes: OwnedSemaphorePermit,
     pub _permit: Option<WritePermit>,
-    /// Present if the command is a small append.
+    /// See [`Linger::track`].
     pub in_flight: Option<InFlight>,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Proposer {
     pub range: RangeId,
     pub raft: Raft,
     pub merger: Option<Arc<dyn CommandMerger>>,
-    pub pace: Arc<Pace>,
+    pub linger: Arc<Linger>,
 }
 
 impl Proposer {
@@ -79,7 +79,7 @@ impl Proposer {
                 // Let the connections whose requests have already arrived submit them.
                 tokio::task::yield_now().await;
                 let max_bytes = scheduler.small_bytes();
-                self.pace.gather(&mut queue, &mut waiting, max_bytes).await;
+                self.linger.gather(&mut queue, &mut waiting, max_bytes).await;
                 wal.wait_for_small_write().await;
                 waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()));
             }
@@ -123,10 +123,10 @@ impl Proposer {
         let Some(command) = command else { return };
         let range = self.range;
         let node = *self.raft.node_id();
-        let pace = self.pace.clone();
+        let linger = self.linger.clone();
         let callback = move |result: ClientWriteResult<Types>| match result {
             Ok(written) => {
-                pace.note_result();
+                linger.note_result();
                 let index = LogIndex(written.log_id.index);
                 let responses: SmallVec<Bytes, 1> = match merger {
                     Some(merger) => merger.split(written.data).into(),

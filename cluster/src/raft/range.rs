@@ -310,10 +310,10 @@ impl Range {
             to,
             _bytes: bytes,
             _permit: permit,
-            in_flight: inner.proposer.pace.count(&command),
+            in_flight: inner.proposer.linger.track(self.id(), &command, &origin),
         };
         let proposal = Proposal { command, origin, reply };
-        if is_alone && !inner.proposer.pace.expects_more(1) {
+        if is_alone && !inner.proposer.linger.delays(&proposal) {
             inner.proposer.propose([proposal]).await;
         } else if inner.queue.send(proposal).is_err() {
             return Err(ProposeError::Fatal("the range is stopping".into()));

@@ -176,7 +176,8 @@ impl Selection {
         let record_bytes = self.log.size() as i64 / (log_end - log_start).max(1) + 1;
         let bytes = record_bytes * self.limits.records.min(wanted.end - wanted.start);
         let bytes = bytes.min(self.limits.bytes).max(1) as usize;
-        if self.disk == DiskAccess::Avoid && (bytes > MAX_INLINE_BYTES || self.reads > MAX_INLINE_READS) {
+        let is_short = bytes <= MAX_INLINE_BYTES && self.reads <= MAX_INLINE_READS;
+        if self.disk == DiskAccess::Avoid && !(is_short && self.log.has_cached_time(Offset(wanted.start))) {
             return Err(QueueError::Unreadable);
         }
         let limit = ReadLimit::at_least_one(bytes);
@@ -225,5 +226,44 @@ impl Selection {
         self.limits.bytes -= batch.bytes.len() as i64;
         self.records.batches.push(batch);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::store::{Store, partitions, to};
+    use record::{BatchBuilder, NewRecord};
+    use std::path::Path;
+    use storage::ids::PartitionId;
+
+    #[tokio::test]
+    async fn a_selection_that_avoids_the_disk_reads_no_cold_index() {
+        let store = Store::new().await;
+        let topic = store.topic("t", partitions(1)).await;
+        let mut builder = BatchBuilder::new();
+        builder.push(NewRecord::default()).unwrap();
+        let batch = builder.build().unwrap();
+        for _ in 0..3 {
+            let results = store.broker.appender.append(vec![to(&topic, 0, batch.clone())]);
+            assert!(results.await.await[0].is_ok());
+        }
+        let id = PartitionId::new(topic.id.0, 0);
+        store.logs.sync_job(vec![id])().unwrap();
+        let log = store.logs.get(id).unwrap();
+        let select = |disk| {
+            let has_ids = true;
+            let mut selection = Selection::new(log.clone(), AcquireLimits::new(1, 1 << 20), has_ids, disk);
+            selection.take(Span::new(0..3));
+            selection.finish().map(|found| found.runs)
+        };
+        store.files.forget_pages(Path::new("/data/partitions"));
+        // This loads the segment, but not its index.
+        log.read(Offset(0), 1 << 20).unwrap();
+        let waits = store.files.waited().len();
+        assert_eq!(select(DiskAccess::Avoid), Err(QueueError::Unreadable));
+        assert_eq!(store.files.waited().len(), waits);
+        let runs = select(DiskAccess::Wait).unwrap();
+        assert_eq!(select(DiskAccess::Avoid), Ok(runs));
     }
 }

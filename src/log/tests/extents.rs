@@ -361,3 +361,20 @@ fn the_sweeper_waits_for_a_file_descriptor() {
     });
     store.checkpoint();
 }
+
+#[test]
+fn a_read_that_avoids_the_disk_leaves_out_a_first_batch_whose_end_is_cold() {
+    let (memory, mut store) = Store::in_memory(6, 16 << 20);
+    store.log(0).append(batch(Offset(0), 1, SIZE, 1, 0, 0));
+    store.checkpoint();
+    let log = store.log(0);
+    let read = |disk| log.read_within(Offset(0), ReadLimit::at_least_one(1), disk).unwrap();
+    assert!(read(DiskAccess::Wait).unwrap().is_from_files());
+    memory.forget_pages(Path::new("/logs"));
+    let segment = memory.open(&store.files("logs", ".log")[0]).unwrap();
+    segment.prefetch(0, SIZE as u64 / 2);
+    assert!(read(DiskAccess::Avoid).is_none());
+    assert!(!memory.waited().contains(&std::thread::current().id()));
+    segment.prefetch(0, 2 * SIZE as u64);
+    assert!(read(DiskAccess::Avoid).is_some());
+}

@@ -36,8 +36,11 @@ pub(crate) fn start(store: &LocalStore, reports: &Reports) -> io::Result<()> {
     let latest = Arc::new(Mutex::new(LoadReport::default()));
     let weak = Arc::downgrade(&latest);
     let times = store.host.wal().times();
-    let short_of_cores = store.host.short_of_cores();
-    threads::spawn("resource-meter", move || measure(&times, &weak, &short_of_cores))?;
+    // A single node gains nothing from the flag, because its Raft entries are cheap.
+    let short_of_cores = store.links.is_some().then(|| store.host.short_of_cores());
+    threads::spawn("resource-meter", move || {
+        measure(&times, &weak, short_of_cores.as_deref())
+    })?;
     let peers = store.links.as_ref().map(|links| links.store.peers.clone());
     let catalog = store.broker.catalog().clone();
     reports.register(LoadReport::KIND, move |(): ()| {
@@ -61,7 +64,7 @@ fn links(peers: &Peers, catalog: &Catalog) -> Vec<LinkLoad> {
     links.collect()
 }
 
-fn measure(times: &WalTimes, latest: &Weak<Mutex<LoadReport>>, short_of_cores: &AtomicBool) {
+fn measure(times: &WalTimes, latest: &Weak<Mutex<LoadReport>>, short_of_cores: Option<&AtomicBool>) {
     let mut cores = CoreWatch::default();
     let mut ticks = Ticks::default();
     let mut samples = VecDeque::from([ResourceSample::take(times, ticks)]);
@@ -74,7 +77,9 @@ fn measure(times: &WalTimes, latest: &Weak<Mutex<LoadReport>>, short_of_cores: &
                 ticks.late += u64::from(delay > LATE);
                 due += TICK;
             }
-            short_of_cores.store(cores.is_short(times.syncs.count()), Relaxed);
+            if let Some(flag) = short_of_cores {
+                flag.store(cores.is_short(times.syncs.count()), Relaxed);
+            }
         }
         samples.truncate(SAMPLES - 1);
         samples.push_front(ResourceSample::take(times, ticks));

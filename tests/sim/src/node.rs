@@ -11,7 +11,7 @@ use cluster::catalog::{ReportedAddresses, Topic};
 use cluster::lease::Tenures;
 use cluster::membership::LoadSource;
 use cluster::peer::{Serving, Transport};
-use cluster::raft::{HostConfig, RangeHost};
+use cluster::raft::{HostConfig, LingerConfig, RangeHost};
 use cluster::timing::Timing;
 use connections::ListenSocket;
 use consumer_groups::{Coordinator, GroupConfig};
@@ -356,6 +356,11 @@ fn host_config(plan: &Plan, timing: Timing) -> HostConfig {
         checkpoint_interval: Duration::from_millis(plan.checkpoint),
         log_span: 256 << 10,
         keep_bytes: plan.keep_bytes,
+        // The simulated producers pause, so they would never count as regulars.
+        linger: LingerConfig {
+            returns: 0,
+            regulars: 2,
+        },
         ..HostConfig::default()
     }
 }
