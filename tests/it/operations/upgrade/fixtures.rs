@@ -14,12 +14,16 @@ use harness::wire::Wire;
 use record::Compression;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use tempfile::TempDir;
 
 /// Each release, with the checksum of its fixtures. A release adds a line, and no line ever changes.
 const RELEASES: &[(&str, u64)] = &[("0.1.0", 596166022), ("0.2.0", 1197461722), ("0.3.0", 481623889)];
 
 /// Committed offsets must not expire, however old the fixtures are.
 pub const KEEP_OFFSETS: &str = "--offsets-retention-minutes=0";
+
+/// With plain names, the meaning of a bare group id depends on stored state.
+pub const PLAIN_NAMES: &str = "--kafka-plain-names";
 
 /// Records or verifies the transcript in a file.
 pub type Reader<'r> = &'r dyn Fn(&Process, &Path);
@@ -28,7 +32,7 @@ pub fn directory() -> PathBuf {
     paths::root().join("tests/data/releases")
 }
 
-fn releases() -> impl Iterator<Item = PathBuf> {
+pub fn releases() -> impl DoubleEndedIterator<Item = PathBuf> {
     RELEASES.iter().map(|(version, _)| directory().join(version))
 }
 
@@ -45,12 +49,18 @@ fn unpack(release: &Path, name: &str, to: &Path) {
     piped(Command::new("tar").arg("-xmzf").arg(archive).current_dir(to), &[]);
 }
 
-/// Starts a single node on its data directory and its bucket.
-pub fn open_node(release: &Path, read: Reader<'_>) {
+/// The single node of a release, not yet started, and its bucket.
+pub fn unpack_node(release: &Path) -> (Process, TempDir) {
     let bucket = tempfile::tempdir().expect("a temporary directory");
     unpack(release, "bucket", bucket.path());
-    let mut node = Process::stopped(&[KEEP_OFFSETS, "--bucket", &bucket_url(bucket.path())]);
+    let node = Process::stopped(&[KEEP_OFFSETS, "--bucket", &bucket_url(bucket.path())]);
     unpack(release, "node", &node.data());
+    (node, bucket)
+}
+
+/// Starts a single node on its data directory and its bucket.
+pub fn open_node(release: &Path, read: Reader<'_>) {
+    let (mut node, _bucket) = unpack_node(release);
     node.restart();
     read(&node, &release.join("node.txt"));
     // The directory now has files of both builds.
@@ -70,7 +80,7 @@ pub fn open_bucket(release: &Path, read: Reader<'_>) {
 /// Starts three members on their data directories, with new addresses and certificates.
 pub fn open_cluster(release: &Path, read: Reader<'_>) {
     let peers = (0..3).map(|_| free_port()).collect();
-    let mut cluster = Cluster::stopped(peers, ClusterFlags::Members, &[KEEP_OFFSETS]);
+    let mut cluster = Cluster::stopped(peers, ClusterFlags::Members, &[KEEP_OFFSETS, PLAIN_NAMES]);
     for (number, node) in cluster.nodes.iter().enumerate() {
         unpack(release, &format!("member-{number}"), &node.data());
     }

@@ -1,6 +1,6 @@
 //! Writes the fixtures of a release, from the requests in `write.txt` and `read.txt` of `tests/data/releases`.
 
-use super::fixtures::{self, KEEP_OFFSETS, open_bucket, open_cluster, open_node};
+use super::fixtures::{self, KEEP_OFFSETS, PLAIN_NAMES, open_bucket, open_cluster, open_node};
 use super::{bucket_url, define_root, transcript};
 use crate::support::docs::read;
 use harness::cluster::{Cluster, ClusterFlags, alone};
@@ -123,6 +123,19 @@ fn write_node(release: &Path) -> String {
     point.as_str().expect("a time").to_owned()
 }
 
+/// Gives up the range of a topic that has one replica, while its member is stopped.
+fn give_up(cluster: &mut Cluster, topic: &str) {
+    let line = format!("INFO FOR TOPIC {topic} | until \"leader_name\":\"m");
+    let info = transcript::run(&cluster.nodes[0], &line)["value"].take();
+    let away = (0..3).find(|number| info["leader_name"] == format!("m{number}"));
+    let away = away.expect("a member");
+    assert!(cluster.nodes[away].terminate().success());
+    let other = (away + 1) % 3;
+    cluster.nodes[other].set_user("root", super::PASSWORD);
+    cluster.anywhere(&[other], &format!("ALTER STORE GIVE UP RANGE {}", info["range"]));
+    cluster.nodes[away].restart();
+}
+
 /// Writes the three members of a store that has grown from one, and has dropped a fourth.
 fn write_cluster(release: &Path) {
     // Members that are opened later try these stored addresses first. No other test listens on such low ports.
@@ -130,7 +143,7 @@ fn write_cluster(release: &Path) {
     let mut cluster = Cluster::stopped(
         peers.take(4).collect(),
         ClusterFlags::IdAndMembers,
-        &["--checkpoint-seconds=3600", SMALL_EXTENTS],
+        &["--checkpoint-seconds=3600", SMALL_EXTENTS, PLAIN_NAMES],
     );
     cluster.start_all();
     define_root(&cluster.nodes[0]);
@@ -145,6 +158,8 @@ fn write_cluster(release: &Path) {
     });
     transcript::run(&cluster.nodes[0], "DROP REPLICA m3");
     cluster.nodes.pop().expect("the fourth member").ended();
+    write(&cluster.nodes[0], "before the loss", "");
+    give_up(&mut cluster, "lost.db.gap");
     write(&cluster.nodes[0], "members", "");
     // Only the first member takes a last checkpoint.
     assert!(cluster.nodes[0].terminate().success());

@@ -9,7 +9,8 @@ mod catalogs;
 mod disasters;
 mod faults;
 
-use super::transcript::run;
+use super::fixtures::{releases, unpack_node};
+use super::transcript::{self, run};
 use super::{PASSWORD, bucket_url, define_root, file_checksums};
 use crate::support::load::Stream;
 use crate::support::steady_clients::SteadyClients;
@@ -205,4 +206,25 @@ fn a_new_node_that_joins_a_held_store_can_go_back_to_the_old_build() {
 
     cluster.roll_to(&old, |_| {});
     assert!(cluster.anywhere(&[1], "READ FROM shop.orders.events").contains("kept"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_store_that_the_old_build_holds_at_an_earlier_version_opens_whole() {
+    let [old, new] = &programs();
+    // The newest fixtures may be those of the new build.
+    for release in releases().rev().skip(1) {
+        let (mut node, _bucket) = unpack_node(&release);
+        node.set_program(old);
+        node.restart();
+        let held = store_version(&node);
+        run(&node, "CREATE files.db.history = { written: 'by the old build' }");
+        assert!(node.terminate().success());
+
+        node.set_program(new);
+        node.restart();
+        assert_eq!(store_version(&node), held);
+        transcript::verify(&node, &release.join("node.txt"));
+        run(&node, "READ FROM files.db.history | until by the old build");
+    }
 }
