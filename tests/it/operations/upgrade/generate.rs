@@ -126,7 +126,7 @@ fn write_node(release: &Path) -> String {
 /// Gives up the range of a topic that has one replica, while its member is stopped.
 fn give_up(cluster: &mut Cluster, topic: &str) {
     let line = format!("INFO FOR TOPIC {topic} | until \"leader_name\":\"m");
-    let info = transcript::run(&cluster.nodes[0], &line)["value"].take();
+    let info = transcript::run(&cluster.nodes[0], &line)["value"]["each"][0].take();
     let away = (0..3).find(|number| info["leader_name"] == format!("m{number}"));
     let away = away.expect("a member");
     assert!(cluster.nodes[away].terminate().success());
