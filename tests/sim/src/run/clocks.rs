@@ -126,8 +126,12 @@ impl Observer {
             }
         };
         for (offset, append_ms) in self.append_ms[..start].iter().enumerate().skip(self.start) {
-            let age_ms = own_ms() + days * DAY_MS - append_ms;
-            if age_ms < RETAIN_DAYS * DAY_MS || !self.has_restarted {
+            let mut age_ms = own_ms() + days * DAY_MS - append_ms;
+            // Until a restart, only the time that has really passed counts.
+            if !self.has_restarted {
+                age_ms = age_ms.min(endpoints.history.now() as i64);
+            }
+            if age_ms < RETAIN_DAYS * DAY_MS {
                 endpoints.history.violate(Violation {
                     invariant: NAME,
                     what: format!("offset {offset} is deleted at an age of {age_ms} ms"),
