@@ -13,7 +13,8 @@
 use super::BrokerParts;
 use super::follower_reads::READ_LEASE;
 use crate::work::{self, ENTRY_BYTES};
-use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
+use cluster::catalog::{Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply, CatalogState};
+use cluster::catalog::{CleanupChange, TopicChange};
 use cluster::forward::Forward;
 use cluster::routes::Routes;
 use futures::future::{BoxFuture, join_all};
@@ -25,6 +26,9 @@ use std::time::Duration;
 use storage::ids::{NodeId, TopicId};
 use storage::machine::LogIndex;
 use tokio::time::{Instant, sleep_until, timeout};
+
+/// The store version from which compaction keeps the records without a key on every member.
+const KEYLESS_RECORDS_VERSION: u32 = 4;
 
 /// Lists the members that were heard from recently, possibly including this node. A declaration waits for these members
 /// before it returns.
@@ -58,6 +62,36 @@ fn topics(reply: &CatalogReply) -> Vec<TopicId> {
             Vec::new()
         }
     }
+}
+
+/// Whether the command turns compaction on for a topic that exists, and so may have records without a key.
+fn starts_compaction(command: &CatalogCommand, state: &CatalogState) -> bool {
+    match command {
+        CatalogCommand::AlterTopic { topic, changes } => {
+            let compacts = |change: &TopicChange| match change {
+                TopicChange::Cleanup(CleanupChange::Policy(policy)) => policy.compacts(),
+                _ => false,
+            };
+            let topic = state.topic_by_id(*topic);
+            topic.is_some_and(|topic| !topic.cleanup.policy.compacts()) && changes.iter().any(compacts)
+        }
+        CatalogCommand::OnBehalfOf { command, .. }
+        | CatalogCommand::Avoiding { command, .. }
+        | CatalogCommand::WithTopicLimit { command, .. } => starts_compaction(command, state),
+        CatalogCommand::Batch(commands) => commands.iter().any(|command| starts_compaction(command, state)),
+        _ => false,
+    }
+}
+
+/// Refuses a command that would make a member of an earlier release delete records, also after a rollback.
+fn check_store_version(command: &CatalogCommand, state: &CatalogState) -> Result<(), CatalogError> {
+    if state.store_version() < KEYLESS_RECORDS_VERSION && starts_compaction(command, state) {
+        return Err(CatalogError::InvalidValue(format!(
+            "compacting an existing topic needs store version {KEYLESS_RECORDS_VERSION}, because earlier releases \
+             delete its records that have no key; complete the upgrade, or declare a new topic with compaction"
+        )));
+    }
+    Ok(())
 }
 
 /// Changes the catalog, and waits until the members know the change.
@@ -107,6 +141,7 @@ impl Declarations {
         &self,
         command: CatalogCommand,
     ) -> Result<(CatalogReply, DeclarationTarget), CatalogFailure> {
+        check_store_version(&command, &self.catalog.view())?;
         work::count(|work| work.stored += ENTRY_BYTES + command.encode().map_or(0, |encoded| encoded.size()));
         let (index, reply) = self.catalog.propose_at(self.with_avoided(command)).await?;
         work::count(|work| work.has_changed = true);

@@ -5,6 +5,7 @@
 use super::{PASSWORD, bucket_url, checksum, define_root, file_checksums, transcript};
 use crate::kafka::recompression::{codecs, configure};
 use crate::support::requests::{batch, produce_one, until_led};
+use crate::support::scripts::assert_fails;
 use harness::cluster::{Cluster, ClusterFlags};
 use harness::daemon::free_port;
 use harness::paths;
@@ -154,6 +155,26 @@ fn recompression_waits_for_store_version_3() {
     until_led(&mut wire, TOPIC);
     assert_eq!(produce_one(&mut wire, TOPIC, batch(1)), (0, 1));
     assert_eq!(codecs(&mut wire, TOPIC), [Compression::None, Compression::Gzip]);
+}
+
+#[test]
+fn no_port_compacts_an_existing_topic_while_a_release_that_deletes_keyless_records_can_run() {
+    const ALTER: &str = "ALTER TOPIC files.db.history COMPACT";
+    let (mut node, _bucket) = unpack_node(&directory().join("0.3.0"));
+    node.restart();
+    node.set_user("root", PASSWORD);
+    transcript::run(&node, "DEFINE TOPIC files.db.fresh COMPACT");
+    transcript::run(&node, "kafka configure topic files.db.compacted cleanup.policy=compact");
+    assert_fails(&node, ALTER, "needs store version 4");
+    assert_fails(&node, &format!("BEGIN; {ALTER}; COMMIT"), "needs store version 4");
+    let configure = ["configure", "topic", "files.db.history", "cleanup.policy=compact"];
+    let refusal = super::kafka::send(&node, "root", &configure);
+    assert_eq!(refusal, Err("error code 40".to_owned()));
+
+    node.script("ALTER STORE RELEASE VERSION");
+    assert!(node.terminate().success());
+    node.restart();
+    transcript::run(&node, ALTER);
 }
 
 #[test]
