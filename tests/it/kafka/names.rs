@@ -54,6 +54,7 @@ fn payment_events_is_a_topic_on_every_port() {
         "{ grants: { '`my-shop`.`2026-archive`.`payment-events`': ['read', 'write'], \
          '`my-shop`.`orders-eu`.`payment-events`': ['read', 'write'] }, name: 'payment.service', role: 'viewer' }"
     ));
+    script(&format!("GRANT read ON GROUP 'payment-group' TO `{SERVICE}`"));
 
     for client in ["confluent-kafka", "kafka-python", "aiokafka"] {
         let steps = [CREATED, DEFINED].map(|topic| {
