@@ -129,7 +129,7 @@ fn a_drained_member_keeps_the_last_intact_replica_until_the_others_have_it() {
     store.until_scrubbed(2);
     store.kill(2);
     store.script("ALTER REPLICA m2 ROLES NONE");
-    store.until_says("INFO FOR NODE", "copies: 0");
+    store.until_says("INFO FOR NODE", "replicas: 0");
     for node in &store.nodes()[..2] {
         let last = files(&node.data().join("topics"), ".log").pop().expect("a segment");
         let bytes = fs::read(&last).expect("the segment");
