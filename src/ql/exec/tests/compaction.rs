@@ -14,6 +14,7 @@ async fn assert_refused(store: &Store, script: &str, reason: &str) {
 #[tokio::test]
 async fn compact_and_retain_together_decide_the_policy() {
     let store = Store::with_topic().await;
+    store.raise_version().await;
     for (script, policy) in [
         ("DEFINE TOPIC t COMPACT RETAIN 1d", CleanupPolicy::CompactDelete),
         ("ALTER TOPIC t RETAIN NONE", CleanupPolicy::Compact),
@@ -70,6 +71,7 @@ async fn invalid_settings_of_compaction_are_refused() {
 #[tokio::test]
 async fn a_compacted_topic_refuses_messages_without_a_key() {
     let store = Store::with_topic().await;
+    store.raise_version().await;
     store
         .text("ALTER TOPIC orders COMPACT; ALTER TOPIC plain COMPACT")
         .await;
@@ -86,6 +88,7 @@ async fn a_compacted_topic_refuses_messages_without_a_key() {
 #[tokio::test]
 async fn a_tombstone_gets_the_key_and_the_partition_of_its_message() {
     let store = Store::with_topic().await;
+    store.raise_version().await;
     store.text("ALTER TOPIC orders COMPACT").await;
     let keys = [
         "'a'",

@@ -62,6 +62,7 @@ impl Store {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_clause_that_differs_changes_a_topic_and_one_that_deletes_says_so() {
     let store = Store::with_topic().await;
+    store.raise_version().await;
     store
         .text("ALTER STORE DEFAULT RETAIN 1h; DEFINE TOPIC t MAX BYTES 9")
         .await;
