@@ -10,7 +10,8 @@ const BAR_WIDTH: f64 = 230.0;
 const NAME_WIDTH: usize = 110;
 const LINE_HEIGHT: usize = 17;
 
-/// Draws each workload that has a rate. Each has its own scale, because their units differ.
+/// Draws each workload that has a rate. Each has its own scale, because their units differ. A JVM that was still
+/// getting faster has no bar.
 pub fn draw(panels: &[(&str, Vec<Outcome>)]) -> String {
     let mut shapes = Vec::new();
     let mut height = 0;
@@ -44,6 +45,7 @@ fn draw_workload((workload, all): &Outcome, x: usize, mut y: usize, shapes: &mut
     };
     let rates = Vec::from_iter(
         all.iter()
+            .filter(|series| !series.hit_bound)
             .filter_map(|series| Some((series.kind, series.median(figure)?))),
     );
     let highest = rates.iter().map(|(_, rate)| *rate).fold(f64::MIN_POSITIVE, f64::max);
@@ -90,12 +92,16 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn bars_show_the_median_rates_in_proportion() {
+    fn bars_show_the_median_rates_of_warm_subjects_in_proportion() {
         let series = |kind, rates: [u32; 3]| Series {
             measured: rates.map(|rate| json!({ "records_s": rate })).into(),
             ..Series::new(kind)
         };
-        let all = vec![series(Kind::Tessaridb, [1, 500, 900]), series(Kind::Kafka, [1000; 3])];
+        let mut all = vec![series(Kind::Tessaridb, [1, 500, 900]), series(Kind::Kafka, [1000; 3])];
+        all.push(Series {
+            hit_bound: true,
+            ..series(Kind::KafkaSync, [2000; 3])
+        });
         let chart = draw(&[("local disk", vec![(&WORKLOADS[0], all)])]);
         for part in [r#"width="115""#, ">500<", r#"width="230""#, ">1,000<"] {
             assert!(chart.contains(part), "{part}: {chart}");
