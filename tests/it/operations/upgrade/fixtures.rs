@@ -18,7 +18,12 @@ use std::process::Command;
 use tempfile::TempDir;
 
 /// Each release, with the checksum of its fixtures. A release adds a line, and no line ever changes.
-const RELEASES: &[(&str, u64)] = &[("0.1.0", 596166022), ("0.2.0", 1197461722), ("0.3.0", 481623889)];
+const RELEASES: &[(&str, u64)] = &[
+    ("0.1.0", 596166022),
+    ("0.2.0", 1197461722),
+    ("0.3.0", 481623889),
+    ("0.4.0", 46423115),
+];
 
 /// Committed offsets must not expire, however old the fixtures are.
 pub const KEEP_OFFSETS: &str = "--offsets-retention-minutes=0";
