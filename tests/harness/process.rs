@@ -332,6 +332,18 @@ impl Process {
         self.ended()
     }
 
+    /// Waits until a checkpoint covers what the node has applied, so that its next start does not replay that. `write`
+    /// must change the range in question, because an idle range takes no checkpoint.
+    pub fn until_checkpoint(&self, mut write: impl FnMut()) {
+        let anchor = || std::fs::read(self.data().join("meta.anchor")).ok();
+        // The first checkpoints may have begun earlier, or be those of the catalog.
+        for _ in 0..3 {
+            let before = anchor();
+            write();
+            until("a checkpoint is durable", || anchor() != before);
+        }
+    }
+
     /// Waits until the node ends, and returns its exit status.
     pub fn ended(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("running");

@@ -67,6 +67,8 @@ fn compact_with_a_cut_index(mut cluster: Cluster) -> (i64, i64) {
         let closing = times(node, APPENDED).pop_last();
         closing.is_some_and(|(end, _)| !times(node, &format!("-{end:020}.")).is_empty())
     });
+    // A replay of the Raft log would bring the lost times back.
+    cluster.nodes[member].until_checkpoint(|| write(&cluster));
 
     let node = &mut cluster.nodes[member];
     assert!(node.terminate().success());

@@ -9,7 +9,6 @@ mod volume;
 
 use crate::support::requests::{batch, produce_one};
 use harness::process::Process;
-use harness::wait::until;
 use harness::wire::Wire;
 use volume::Volume;
 
@@ -25,12 +24,6 @@ fn start_on(volume: &Volume, arguments: &[&str]) -> Process {
 /// Stops a node once a checkpoint covers its records, so that its next start does not replay them. Appends a few small
 /// records to `topic`, because an idle node takes no checkpoint.
 fn stop_after_checkpoint(node: &mut Process, topic: &str) {
-    let anchor = || std::fs::read(node.data().join("meta.anchor")).ok();
-    // The first checkpoints may have begun earlier, or be those of the catalog.
-    for _ in 0..3 {
-        let before = anchor();
-        assert_eq!(produce_one(&mut Wire::connect(node.kafka), topic, batch(1)).0, 0);
-        until("a checkpoint is durable", || anchor() != before);
-    }
+    node.until_checkpoint(|| assert_eq!(produce_one(&mut Wire::connect(node.kafka), topic, batch(1)).0, 0));
     assert!(node.terminate().success());
 }

@@ -46,13 +46,11 @@ pub(super) fn stop_after_checkpoint(node: &mut Process) {
     node.kill();
     node.add_argument("--checkpoint-seconds=1");
     node.restart();
-    // The first checkpoint may have begun before the start had replayed all records.
-    let anchor = || fs::read(node.data().join("meta.anchor")).ok();
-    for number in 0..3 {
-        let before = anchor();
+    let mut number = 0;
+    node.until_checkpoint(|| {
         node.script(&format!("READ FROM paid FOR CONSUMER 'checkpoint{number}' LIMIT 1"));
-        until("a checkpoint is durable", || anchor() != before);
-    }
+        number += 1;
+    });
     assert!(node.terminate().success());
 }
 
