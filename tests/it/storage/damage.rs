@@ -124,7 +124,12 @@ fn flip_in_log(node: &Process, content: &[u8]) {
 fn flip_last_write(data_dir: &Path) {
     let anchor = fs::read(data_dir.join("wal.anchor")).expect("the anchor");
     let end = u32::from_le_bytes(*anchor[24..].first_chunk().expect("the end of the log"));
-    flip(&files(&data_dir.join("wal"), ".wal")[0], u64::from(end) - 1);
+    let log = files(&data_dir.join("wal"), ".wal").remove(0);
+    // A kill may leave an unacknowledged write beyond the anchor's end. Erase it, or the damaged one is not the last.
+    let mut bytes = fs::read(&log).expect("a log file");
+    bytes[end as usize..].fill(0);
+    fs::write(&log, bytes).expect("a log file");
+    flip(&log, u64::from(end) - 1);
 }
 
 #[test]
