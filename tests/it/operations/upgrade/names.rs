@@ -34,16 +34,7 @@ const SUBJECTS: [&str; 15] = [
 ];
 
 /// The names of the last release that the changelog lists as removed, in the order of the baseline.
-const REMOVED: [&str; 8] = [
-    "INFO FOR NODE: members copies",
-    "flag tessaridb --kafka-validate",
-    "flag tessaridb --registry-authority",
-    "flag tessaridb --sign-in-seconds",
-    "flag unsafe-recover --give-up-only-copies",
-    "variable TESSARIDB_KAFKA_VALIDATE",
-    "variable TESSARIDB_REGISTRY_AUTHORITY",
-    "variable TESSARIDB_SIGN_IN_SECONDS",
-];
+const REMOVED: [&str; 0] = [];
 
 fn flags() -> BTreeSet<String> {
     let program = Config::command();
@@ -113,7 +104,7 @@ fn the_flags_metrics_and_info_fields_of_the_last_release_still_exist() {
     let baseline = paths::root().join("tests/data/formats/names.txt");
     if std::env::var_os("RECORD_FORMATS").is_some() {
         let lines: String = current.iter().map(|name| format!("{name}\n")).collect();
-        std::fs::write(&baseline, lines).expect("a file");
+        return std::fs::write(&baseline, lines).expect("a file");
     }
     let released = std::fs::read_to_string(baseline).expect("a baseline");
     let removed = Vec::from_iter(released.lines().filter(|name| !current.contains(*name)));
